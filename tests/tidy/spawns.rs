@@ -21,7 +21,7 @@ const NOTICED: &[(&str, usize, &str)] = &[
     ("node/core/src/cluster/control.rs", 1, "the proposer joins it"),
     ("node/core/src/listening.rs", 2, "the client's connection closes"),
     ("node/core/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),
-    ("node/core/src/delivery/supervisor.rs", 1, "`Cursors::work` has watched what the supervisor receives"),
+    ("node/core/src/delivery/supervisor.rs", 1, "`Delivery::work` has watched what the supervisor receives"),
     ("raft/src/group.rs", 1, "`status::watch` catches its own panic"),
     ("raft/src/snapshot/install.rs", 1, "the leader's request joins it"),
     ("raft/src/tasks.rs", 2, "this is the watch"),

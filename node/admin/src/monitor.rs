@@ -98,7 +98,7 @@ pub async fn list_consumers(
 ) -> Result<GatheredJson<ConsumerStatus>, Problem> {
     let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
     let topic =
-        which.log.map(|name| rooms.queues.cursors().administration().topic_for(&caller, vhost, &name)).transpose()?;
+        which.log.map(|name| rooms.queues.delivery().administration().topic_for(&caller, vhost, &name)).transpose()?;
     let ConsumerList { rows, lacks } = rooms.monitor.consumers(&caller, topic.as_deref()).await;
     let lacks = if lacks.is_empty() { None } else { Some(lacks.join("; ")) };
     Ok(GatheredJson(Gathered { rows, lacks }))

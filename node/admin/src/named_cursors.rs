@@ -123,9 +123,9 @@ pub async fn list_cursors(
     let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
     let topic = which
         .stream
-        .map(|name| rooms.queues.cursors().administration().topic_for(&caller, vhost, &name))
+        .map(|name| rooms.queues.delivery().administration().topic_for(&caller, vhost, &name))
         .transpose()?;
-    Ok(GatheredJson(rooms.queues.cursors().reports().gather_cursors(&caller, topic.as_deref()).await))
+    Ok(GatheredJson(rooms.queues.delivery().reports().gather_cursors(&caller, topic.as_deref()).await))
 }
 
 /// Returns a named cursor with its consumers
@@ -139,7 +139,7 @@ pub async fn describe_cursor(
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
 ) -> Result<Json<NamedCursorDetail>, Problem> {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Describe, names.at(&log))?;
     Ok(Json(administration.cursor_detail(&cursor).await?))
 }
@@ -156,7 +156,7 @@ pub async fn peek_cursor(
     InQuery(which): InQuery<WhichCursorMessages>,
 ) -> Result<Json<Vec<CursorMessage>>, Problem> {
     let WhichCursorMessages { vhost, partition, from, limit } = which;
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
     Ok(Json(administration.peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
 }
@@ -175,7 +175,7 @@ pub async fn create_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(new): InBody<NewCursor>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
     Ok(Json(administration.create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
 }
@@ -194,7 +194,7 @@ pub async fn set_cursor_rules(
     InQuery(log): InQuery<WhichLog>,
     InBody(rules): InBody<CursorRules>,
 ) -> Result<Json<BTreeMap<String, String>>, Problem> {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, AlterConfigs, names.at(&log))?;
     Ok(Json(administration.set_rules(&caller, &cursor, rules.set).await?))
 }
@@ -211,7 +211,7 @@ pub async fn seek_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(seek): InBody<CursorSeek>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
     Ok(Json(administration.move_cursor(&cursor, seek.to, seek.dry_run).await?))
 }
@@ -230,7 +230,7 @@ pub async fn redrive_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(redrive): InBody<CursorRedrive>,
 ) -> Result<Json<CursorRedriven>, Problem> {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
     Ok(Json(administration.redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run).await?))
 }
@@ -248,7 +248,7 @@ pub async fn delete_cursor(
     InQuery(log): InQuery<WhichLog>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<NamedCursorReport>, Problem> {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Delete, names.at(&log))?;
     Ok(Json(administration.remove_cursor(&cursor, trial.dry_run).await?))
 }

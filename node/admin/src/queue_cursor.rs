@@ -87,7 +87,7 @@ pub async fn cursor(
 ) -> Result<Json<CursorReport>, Problem> {
     let queue = find(&rooms, which.vhost.as_deref(), &queue)?;
     require_cursor(&queue)?;
-    let reports = rooms.queues.cursors().reports();
+    let reports = rooms.queues.delivery().reports();
     let cursor = reports.cursor(&queue, which.from, PEEK_MAX).await?;
 
     let mut consumers = Vec::new();

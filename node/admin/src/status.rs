@@ -53,7 +53,7 @@ pub async fn metrics(State(rooms): State<Rooms>) -> Response {
     let ((), groups, logs) = tokio::join!(
         Box::pin(rooms.monitor.show_health()),
         rooms.groups.groups_coordinated_here(),
-        rooms.queues.cursors().reports().reports_here(ReportDepth::Ages)
+        rooms.queues.delivery().reports().reports_here(ReportDepth::Ages)
     );
     rooms.monitor.show_consumers(&groups, &logs);
     refresh_lags(&rooms, groups);
@@ -108,7 +108,7 @@ fn refresh_queues(rooms: &Rooms) {
         }
     };
     let led =
-        rooms.queues.cursors().reports().queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
+        rooms.queues.delivery().reports().queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
     rooms
         .metrics()
         .queues

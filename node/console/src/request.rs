@@ -215,7 +215,7 @@ impl Request {
             partition: self.number("partition")?,
             name: self.text("cursor"),
         };
-        Ok(self.rooms.queues.cursors().administration().cursor_for(&self.caller, action, address)?)
+        Ok(self.rooms.queues.delivery().administration().cursor_for(&self.caller, action, address)?)
     }
 
     pub async fn group(&self) -> Result<ConsumerGroup> {

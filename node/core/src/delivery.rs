@@ -43,7 +43,7 @@ use self::components::LogRegistry;
 use self::consumer::advisories::AdvisoryListener;
 use self::context::{DeliveryContext, RequestHandler, Served, Work};
 use self::dispatch::Dispatcher;
-use self::served_log::{CURSOR, Handle};
+use self::served_log::{CURSOR, ServedLog};
 use self::supervisor::Supervisor;
 use crate::base::Base;
 use crate::cluster::Cluster;
@@ -56,9 +56,9 @@ pub use crate::rpc::cursors::{
     CursorBound, CursorDeliveries, CursorFigures, CursorMessage, CursorMessageState, ReachedBound, StringsState,
 };
 pub use crate::rpc::streams::{
-    ByteLimit, ClaimRequest, ClaimTarget, CursorStart, Delivery, Leased, Lifetime, LoadStep, PendingQuery, PullError,
-    RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest, TrimRequest,
-    TrimStrategy,
+    ByteLimit, ClaimRequest, ClaimTarget, CursorStart, DeliveryNumbers, Leased, Lifetime, LoadStep, PendingQuery,
+    PullError, RangeBound, ReadRange, ReadWatermark, StreamCounters, SubjectCount, SubjectCounts, TakeRequest,
+    TrimRequest, TrimStrategy,
 };
 pub use crate::rpc::streams::{IdleClaim, IdleMessage};
 pub use acquired::{Acquired, AcquiredRange};
@@ -84,12 +84,12 @@ pub use share_group::gateway::{ShareGroupGateway, ShareOutcome};
 pub use share_group::leader::fetch::AcquireRequest;
 pub use stream::gateway::keyed::FoundKey;
 pub use stream::gateway::{NewEntry, StreamError, StreamGateway};
-pub use stream::subscription::{HeaderFilter, ReaderSpec, ReaderStart};
+pub use stream::subscription::{HeaderFilter, StreamSubscriptionSpec, SubscriptionStart};
 pub use types::*;
-pub use wait_queue::gateway::{LinePlace, WaitQueueGateway};
+pub use wait_queue::gateway::{WaitQueueGateway, Waiter};
 
 /// A queue that is missing from the image for this long counts as deleted: the image is assumed to lag less.
-const STRAY: Duration = Duration::from_secs(10);
+const MISSING_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the leader of a queue needs to know of exchanges and policies. The room `queues` supplies it.
 pub trait Topology: Send + Sync {
@@ -97,7 +97,13 @@ pub trait Topology: Send + Sync {
     fn arguments(&self, queue: &Queue) -> Arguments;
 
     /// The queues that get a dead message, by this node's image.
-    fn route_letter(&self, queue: &Queue, rules: &Arguments, death: &Death<'_>, content: &Content) -> Vec<Arc<Queue>>;
+    fn route_dead_letter(
+        &self,
+        queue: &Queue,
+        rules: &Arguments,
+        death: &Death<'_>,
+        content: &Content,
+    ) -> Vec<Arc<Queue>>;
 
     /// Brings this node's image up to date. Returns whether it is.
     fn refresh(&self) -> BoxFuture<'_, bool>;
@@ -108,7 +114,7 @@ pub trait Topology: Send + Sync {
 
 /// Assembles the delivery components of a node, and gives access to them. Cheap to clone.
 #[derive(Clone)]
-pub struct Cursors(Arc<Inner>);
+pub struct Delivery(Arc<Inner>);
 
 struct Inner {
     context: DeliveryContext,
@@ -128,7 +134,7 @@ struct Inner {
     work: Mutex<Option<mpsc::UnboundedReceiver<Work>>>,
 }
 
-impl Deref for Cursors {
+impl Deref for Delivery {
     type Target = Base;
 
     fn deref(&self) -> &Base {
@@ -136,7 +142,7 @@ impl Deref for Cursors {
     }
 }
 
-impl Cursors {
+impl Delivery {
     pub(crate) fn new(log: Log, cluster: Cluster) -> Self {
         let registry = LogRegistry::default();
         // The context passes requests for its own node to the dispatcher, which needs the context in turn.
@@ -203,7 +209,7 @@ impl Cursors {
     }
 
     /// Runs the supervisor until the node stops.
-    pub(crate) async fn keep(self, topology: Arc<dyn Topology>) {
+    pub(crate) async fn supervise(self, topology: Arc<dyn Topology>) {
         let work = self.0.work.lock().take();
         let Some(mut work) = work else { return };
         let Inner { queues, streams, registry, advisories, offers, .. } = &*self.0;

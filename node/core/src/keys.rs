@@ -41,7 +41,7 @@ pub struct Keys {
 
 impl Keys {
     pub(crate) fn new(queues: Queues, access: Access) -> Self {
-        let streams = queues.cursors().streams().clone();
+        let streams = queues.delivery().streams().clone();
         Self { access, queues, streams }
     }
 

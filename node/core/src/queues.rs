@@ -1,5 +1,5 @@
 //! Queues and streams as the doors name them: the topology, its policies, routing and publishing. A queue is a topic of
-//! one partition. The room `cursors` appends and delivers its messages, and a handle on this room is one on that too.
+//! one partition. The room `delivery` appends and delivers its messages, and a handle on this room is one on that too.
 mod dead_letters;
 mod deletion;
 mod engine;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
-use crate::delivery::Cursors;
+use crate::delivery::Delivery;
 use crate::log::Log;
 use crate::log_limit::LogLimit;
 
@@ -58,7 +58,7 @@ pub struct Queues(Arc<Inner>);
 struct Inner {
     log: Log,
     cluster: Cluster,
-    cursors: Cursors,
+    delivery: Delivery,
     mistaken_streams: LogLimit,
     replies: replies::Replies,
 }
@@ -73,18 +73,18 @@ impl Deref for Queues {
 
 impl Queues {
     pub(crate) fn new(log: Log, cluster: Cluster) -> Self {
-        let cursors = Cursors::new(log.clone(), cluster.clone());
+        let delivery = Delivery::new(log.clone(), cluster.clone());
         Self(Arc::new(Inner {
             log,
             cluster,
-            cursors,
+            delivery,
             mistaken_streams: LogLimit::default(),
             replies: replies::Replies::default(),
         }))
     }
 
-    pub fn cursors(&self) -> &Cursors {
-        &self.0.cursors
+    pub fn delivery(&self) -> &Delivery {
+        &self.0.delivery
     }
 
     pub(crate) fn access(&self) -> &Access {

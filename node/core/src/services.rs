@@ -97,7 +97,7 @@ impl Services for NodeServices {
 }
 
 fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
-    let mut active = rooms.queues.cursors().reports().active_consumers_here(of);
+    let mut active = rooms.queues.delivery().reports().active_consumers_here(of);
     for one in rooms.groups.active_members_here(of) {
         active.push(ActiveConsumer { log: one.log, id: digest(&[one.group.as_bytes(), one.member.as_bytes()]) });
     }
@@ -106,7 +106,7 @@ fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
 
 async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteError> {
     let Rooms { cluster, groups, queues, .. } = rooms;
-    let reports = queues.cursors().reports();
+    let reports = queues.delivery().reports();
     Ok(match question {
         Question::HandOver { group, to } => {
             cluster.hand_over_here(group, to).await?;
@@ -196,7 +196,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
         }
 
         Request::Cursor { queue, from, count } => {
-            Response::Cursor(queues.cursors().reports().cursor_here(queue, from, count).await?)
+            Response::Cursor(queues.delivery().reports().cursor_here(queue, from, count).await?)
         }
         Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.dead_letter_routes_here()),
 

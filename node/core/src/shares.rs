@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit};
 use crate::base::{Base, Error, PartitionRef};
 use crate::cluster::Cluster;
-use crate::delivery::{Cursors, NamedCursor, StreamError, StreamHandle};
+use crate::delivery::{Delivery, NamedCursor, StreamError, StreamHandle};
 use crate::groups::{CoordinatorError, Groups, ShareGroupError};
 use crate::log::Log;
 use crate::log_limit::LogLimit;
@@ -118,8 +118,8 @@ impl Shares {
         self.0.cluster.access()
     }
 
-    fn cursors(&self) -> &Cursors {
-        self.0.queues.cursors()
+    fn delivery(&self) -> &Delivery {
+        self.0.queues.delivery()
     }
 
     /// The group's cursor in a partition, which need not exist.
@@ -150,7 +150,7 @@ impl Shares {
 
     /// The cursor of this name as its confirmed leader has it, whichever protocol has opened it.
     async fn view(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorView>, ShareError> {
-        match self.cursors().consumers().describe_cursor(&Permit::node(cursor.clone())).await {
+        match self.delivery().consumers().describe_cursor(&Permit::node(cursor.clone())).await {
             Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(None),
             view => Ok(Some(view?)),
         }

@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 use crate::access::Access;
 use crate::base::Base;
 use crate::cluster::Cluster;
-use crate::delivery::Cursors;
+use crate::delivery::Delivery;
 use crate::queues::Queues;
 use crate::rpc::subjects::Interest;
 
@@ -101,8 +101,8 @@ impl Subjects {
         &self.0.queues
     }
 
-    pub fn cursors(&self) -> &Cursors {
-        self.0.queues.cursors()
+    pub fn delivery(&self) -> &Delivery {
+        self.0.queues.delivery()
     }
 
     /// A number that no other client or subscription of this process has.

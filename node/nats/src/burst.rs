@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use node_core::access::Rate;
-use node_core::delivery::{Delivery, Leased, Page, StreamEntry, StreamError};
+use node_core::delivery::{DeliveryNumbers, Leased, Page, StreamEntry, StreamError};
 use node_core::subjects::{Receiver, Recipients};
 use tokio::time::Instant;
 use wire::nats::Message;
@@ -40,7 +40,7 @@ impl<'a> PageSender<'a> {
         &mut self,
         page: &Page,
         leased: &Leased,
-        mut note_sent: impl FnMut(i64, Delivery),
+        mut note_sent: impl FnMut(i64, DeliveryNumbers),
     ) -> Result<(), StreamError> {
         let flow = self.flow;
         let mut unread = leased.unread + leased.deliveries.iter().filter(|it| it.count == 1).count() as u64;
@@ -60,7 +60,7 @@ impl<'a> PageSender<'a> {
         Ok(())
     }
 
-    fn send_one(&mut self, entry: &StreamEntry, delivery: Delivery, unread: u64) -> Result<(), StreamError> {
+    fn send_one(&mut self, entry: &StreamEntry, delivery: DeliveryNumbers, unread: u64) -> Result<(), StreamError> {
         let flow = self.flow;
         let value = entry.record.value.as_deref().unwrap_or_default();
         let subject = entry.subject(flow.cursor.stream.name());

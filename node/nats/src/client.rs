@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::GroupId;
 use model::controller::topology::SubjectStream;
 use node_core::access::Throttle;
-use node_core::delivery::Cursors;
+use node_core::delivery::Delivery;
 use node_core::listening::WriteBuffer;
 use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;
@@ -73,8 +73,8 @@ impl Client {
         &self.shared.rooms.subjects
     }
 
-    pub fn cursors(&self) -> &Cursors {
-        self.subjects().cursors()
+    pub fn delivery(&self) -> &Delivery {
+        self.subjects().delivery()
     }
 
     /// Ends once the connection is not read any more.

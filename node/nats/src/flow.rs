@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use node_core::access::{Permit, Read, Write};
-use node_core::delivery::{LinePlace, NamedCursor, StreamError};
+use node_core::delivery::{NamedCursor, StreamError, Waiter};
 use node_core::subjects::{Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -26,7 +26,7 @@ pub struct Flow<'a> {
     pub sent: Mutex<Sent>,
     pub carried: Mutex<Carried>,
     /// The place in a named cursor's line, which a pull keeps through an update of its consumer.
-    pub place: OnceLock<LinePlace>,
+    pub waiter: OnceLock<Waiter>,
 }
 
 /// What a flow has sent last.

@@ -282,7 +282,7 @@ impl<'a> Input<'a> {
         let client = self.client;
         if !self.has_gone && client.quota.is_in_debt(Rate::Produce) {
             self.send_acks().await;
-            self.has_gone = !Box::pin(client.quota.pause(client.cursors().consumers(), &client.output)).await;
+            self.has_gone = !Box::pin(client.quota.pause(client.delivery().consumers(), &client.output)).await;
         }
     }
 

@@ -141,7 +141,7 @@ pub async fn run(client: &Client, asked: Asked, carried: Carried) {
                 subscriber: None,
                 sent: Sent::now(None),
                 carried: carried.into(),
-                place: Default::default(),
+                waiter: Default::default(),
             };
             let heartbeat =
                 if request.idle_heartbeat > 0 { request.idle_heartbeat.max(HEARTBEAT_NANOS_MIN) } else { 0 };
@@ -254,7 +254,7 @@ async fn deliver(
             _ if Instant::now() >= until => return ends("408 Request Timeout"),
             None => {}
             Some(_) if !may_wait || (request.no_wait && has_some) => return ends("404 No Messages"),
-            Some(_) if flow.client.cursors().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
+            Some(_) if flow.client.delivery().waiting_for(&flow.cursor) as i64 >= consumer.config.pulls.max_waiting => {
                 return ends("409 Exceeded MaxWaiting");
             }
             Some(seen) => match timeout_at(until, source.news(seen)).await {

@@ -62,7 +62,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
         subscriber: Some((subscriber.clone(), id)),
         sent: Sent::now(Some((delivered.sequence, delivered.next))),
         carried: Default::default(),
-        place: Default::default(),
+        waiter: Default::default(),
     };
     let pushed = tokio::select! {
         biased;
@@ -84,7 +84,7 @@ async fn deliver(
     let count_max = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
     let source = Source::new(flow, consumer, true);
     // Without shares a member takes one message at first, so that the others get some.
-    let mut count = if subscriber.group.is_some() && !source.gets_shares() { 1 } else { count_max };
+    let mut count = if subscriber.group.is_some() && !source.gets_allotments() { 1 } else { count_max };
     let request = format!("$JS.FC.{}.{}.{}", flow.stream_name(), flow.cursor.name, subscriber.sid);
     let mut unasked_bytes = 0;
     let mut has_asked = false;
@@ -93,12 +93,12 @@ async fn deliver(
             break;
         }
         let permit = flow.permit(consumer)?;
-        let keep_in_use =
-            || flow.client.cursors().consumers().keep_in_use(&permit, json::ms(consumer.config.inactive_threshold));
+        let prevent_expiry =
+            || flow.client.delivery().consumers().prevent_expiry(&permit, json::ms(consumer.config.inactive_threshold));
         let round = tokio::select! {
             biased;
             round = source.round(Demand { messages: count, bytes: None, may_wait: true }) => round,
-            gone = keep_in_use() => Err(gone),
+            gone = prevent_expiry() => Err(gone),
         };
         let round = match round {
             Err(StreamError::Unavailable(_)) => continue,
@@ -114,7 +114,7 @@ async fn deliver(
                     biased;
                     () = subscriber.caught_up.notified() => {}
                     () = flow.unwanted() => {}
-                    gone = keep_in_use() => return Err(gone),
+                    gone = prevent_expiry() => return Err(gone),
                 }
                 flow.sent.lock().stalled_by = None;
             }

@@ -1,6 +1,6 @@
 //! The reply subject of a delivery. It names all that an acknowledgement needs, so any node takes one.
 use model::stream::{LeaseVerdict, Receipt};
-use node_core::delivery::{Delivery, StreamEntry, Termination};
+use node_core::delivery::{DeliveryNumbers, StreamEntry, Termination};
 use serde::Deserialize;
 use wire::Decimal;
 
@@ -28,7 +28,7 @@ impl ReplySubjects {
     }
 
     /// Clients also read from the subject what they know of the delivery.
-    pub fn of(&mut self, entry: &StreamEntry, delivery: Delivery, unread: u64) -> &str {
+    pub fn of(&mut self, entry: &StreamEntry, delivery: DeliveryNumbers, unread: u64) -> &str {
         let stream_sequence = entry.position.offset.unsigned_abs() + 1;
         let nanos = entry.record.timestamp_ms.max(0).saturating_mul(json::NANOS_PER_MS).unsigned_abs();
 

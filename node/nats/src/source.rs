@@ -3,7 +3,7 @@
 use model::stream::{LeaseVerdict, Receipt};
 use node_core::access::Rate;
 use node_core::delivery::{
-    Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, LinePlace, ReadWatermark, StreamError, TakeRequest,
+    Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, ReadWatermark, StreamError, TakeRequest, Waiter,
 };
 use node_core::listening::MemoryPermit;
 use node_core::subjects::server_name;
@@ -25,7 +25,7 @@ pub struct Source<'a> {
 }
 
 enum Kind<'a> {
-    Cursor(&'a LinePlace),
+    Cursor(&'a Waiter),
     /// A reader has no line, and nothing to settle.
     Reader(&'a KnownReader),
 }
@@ -61,15 +61,15 @@ impl<'a> Source<'a> {
         let kind = match &consumer.reader {
             Some(reader) => Kind::Reader(reader),
             None => Kind::Cursor(
-                flow.place.get_or_init(|| flow.client.cursors().wait_queues().line_place(&flow.cursor, wants_rest)),
+                flow.waiter.get_or_init(|| flow.client.delivery().wait_queues().new_waiter(&flow.cursor, wants_rest)),
             ),
         };
         Self { flow, consumer, kind }
     }
 
     /// Whether the leader shares the messages among the flows of all nodes.
-    pub fn gets_shares(&self) -> bool {
-        matches!(&self.kind, Kind::Cursor(place) if place.gets_shares())
+    pub fn gets_allotments(&self) -> bool {
+        matches!(&self.kind, Kind::Cursor(waiter) if waiter.gets_allotments())
     }
 
     /// Waits until a round may find more than the last one, or the flow is not wanted. Cancel safe.
@@ -78,9 +78,9 @@ impl<'a> Source<'a> {
         let permit = flow.permit(self.consumer)?;
         let news = async {
             match &self.kind {
-                Kind::Cursor(place) => flow.client.cursors().wait_queues().wait_turn(&permit, place, seen).await,
+                Kind::Cursor(waiter) => flow.client.delivery().wait_queues().await_wake_up(&permit, waiter, seen).await,
                 Kind::Reader(reader) => {
-                    flow.client.cursors().readers().wait_reader(&permit, reader).await;
+                    flow.client.delivery().readers().wait_reader(&permit, reader).await;
                     Ok(())
                 }
             }
@@ -97,12 +97,12 @@ impl<'a> Source<'a> {
     /// is not wanted.
     pub async fn wait_for_quota(&self, expired: impl Future<Output = ()>) -> Result<bool, StreamError> {
         let flow = self.flow;
-        if let Kind::Cursor(place) = &self.kind {
-            place.leave();
+        if let Kind::Cursor(waiter) = &self.kind {
+            waiter.leave();
         }
         let permit = flow.permit(self.consumer)?;
         let expires_ms = json::ms(self.consumer.config.inactive_threshold);
-        let consumers = flow.client.cursors().consumers();
+        let consumers = flow.client.delivery().consumers();
         // A pull that ends at once is a use too.
         if expires_ms.is_some() {
             consumers.note_in_use(&permit).await?;
@@ -112,7 +112,7 @@ impl<'a> Source<'a> {
             () = flow.unwanted() => Ok(false),
             () = expired => Ok(false),
             () = flow.client.quota.wait_to_take() => Ok(true),
-            gone = consumers.keep_in_use(&permit, expires_ms), if expires_ms.is_some() => Err(gone),
+            gone = consumers.prevent_expiry(&permit, expires_ms), if expires_ms.is_some() => Err(gone),
         }
     }
 
@@ -124,14 +124,14 @@ impl<'a> Source<'a> {
             return Ok(Round::default());
         }
         match &self.kind {
-            Kind::Cursor(place) => self.take(demand.may_wait.then_some(*place), demand, reserved).await,
+            Kind::Cursor(waiter) => self.take(demand.may_wait.then_some(*waiter), demand, reserved).await,
             Kind::Reader(reader) => Box::pin(self.read(reader, demand, reserved)).await,
         }
     }
 
     async fn take(
         &self,
-        place: Option<&LinePlace>,
+        waiter: Option<&Waiter>,
         demand: Demand,
         reserved: Reserved<'a>,
     ) -> Result<Round, StreamError> {
@@ -142,8 +142,8 @@ impl<'a> Source<'a> {
 
         let mut handover = self.handover();
         let mut in_order = client.order.begin(flow.cursor.stream.group(), &flow.cursor.name);
-        let consumers = client.cursors().consumers();
-        let (page, leased) = consumers.pull(&permit, take, fit, consumer.digest, place, &handover).await?;
+        let consumers = client.delivery().consumers();
+        let (page, leased) = consumers.pull(&permit, take, fit, consumer.digest, waiter, &handover).await?;
         if client.quota.limits_writes()
             && consumer.config.acks.ack_policy != AckPolicy::None
             && let Ok(leases) = consumer.leases()
@@ -180,7 +180,7 @@ impl<'a> Source<'a> {
         }
         if !leased.dead.is_empty() {
             let delivery_limit = json::limit(consumer.config.acks.max_deliver).unwrap_or(0);
-            let event = ConsumerEvent::Spent { offsets: leased.dead, delivery_limit };
+            let event = ConsumerEvent::Exhausted { offsets: leased.dead, delivery_limit };
             client.session.advise(Advisory { cursor: flow.cursor.clone(), event }).await;
         }
         sent.map(|()| Round { messages: sender.messages, bytes: sender.bytes, drained })
@@ -190,7 +190,7 @@ impl<'a> Source<'a> {
         let flow = self.flow;
         let (take, fit) = self.request(demand, reserved.bytes);
         let permit = flow.permit(self.consumer)?;
-        let (page, leased, pull) = flow.client.cursors().readers().pull_reader(&permit, reader, take, fit).await?;
+        let (page, leased, pull) = flow.client.delivery().readers().pull_reader(&permit, reader, take, fit).await?;
 
         let mut sender = PageSender::new(flow, self.consumer);
         sender.send(&page, &leased, |offset, delivery| pull.note_sent(offset, delivery)).await?;
@@ -222,7 +222,7 @@ impl<'a> Source<'a> {
         if self.consumer.ephemeral.is_some() {
             *carried = Carried::default();
         }
-        let mut handover = self.flow.client.cursors().consumers().handover();
+        let mut handover = self.flow.client.delivery().consumers().handover();
         handover.carry(carried.receipts.clone());
         handover
     }

@@ -11,7 +11,7 @@ use node_core::access::{
     Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Rate, Read, Throttle,
 };
 use node_core::cluster::RegisteredConnection;
-use node_core::delivery::{Cursors, Handover, NamedCursor, StreamHandle};
+use node_core::delivery::{Delivery, Handover, NamedCursor, StreamHandle};
 use node_core::keys::Keys;
 use node_core::queues::Queues;
 use node_core::subjects::{ChannelSession, Subjects};
@@ -89,8 +89,8 @@ impl Client {
         &self.shared.rooms.keys
     }
 
-    pub fn cursors(&self) -> &Cursors {
-        self.queues().cursors()
+    pub fn delivery(&self) -> &Delivery {
+        self.queues().delivery()
     }
 
     pub fn subjects(&self) -> &Subjects {
@@ -172,7 +172,7 @@ impl Client {
     /// the connection ends instead, and the entries go back.
     pub fn hand_over(&self, handover: &Handover, began: Instant) -> Result<()> {
         let has_given_up = self.has_left.initialized() && !self.shared.is_stopping() && began.elapsed() >= GONE_AFTER;
-        if has_given_up && handover.can_give_back() {
+        if has_given_up && handover.can_release() {
             return Err(Failure::End(End::Closed));
         }
         handover.note_all_sent();

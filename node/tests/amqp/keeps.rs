@@ -182,7 +182,7 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
 
     let rooms = node.rooms();
     let queue = rooms.queues.queue("/", "jobs").expect("declared");
-    let reports = rooms.queues.cursors().reports();
+    let reports = rooms.queues.delivery().reports();
     let room = || reports.read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);
     let mut batch = BatchBuilder::new(Compression::None);
     (0..100).for_each(|_| batch.push(1, None, None));
@@ -193,7 +193,7 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
             AppendRequest { partition, batches: batches.clone(), begin: None, timeout: Duration::from_secs(60) };
         rooms.log.append(request).await.expect("records without times need no room");
         until("the surplus", async || {
-            let ready = rooms.queues.cursors().queues().counts(&queue).await.ok()?.ready;
+            let ready = rooms.queues.delivery().queues().counts(&queue).await.ok()?.ready;
             (ready == 10 || room() == 0).then_some(())
         })
         .await;

@@ -30,7 +30,7 @@ async fn filtered(rooms: &Rooms, stream: &StreamHandle, name: &str, subject: &st
     let leases = Leases { subjects: vec![subject.to_owned()], pending_max: 10, expires_ms, ..Leases::default() };
     let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
     let cursor = Permit::node(stream.cursor(name));
-    rooms.queues.cursors().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
+    rooms.queues.delivery().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
 }
 
 async fn redis_stream(rooms: &Rooms) -> StreamHandle {
@@ -46,7 +46,7 @@ async fn add(rooms: &Rooms, stream: &StreamHandle, subject: &str, seq: u64) {
     let id = WantedId::Exactly(Id { ms: 1, seq });
     let writer = &Caller::owner();
     let entry = NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id, once: None };
-    rooms.queues.cursors().streams().append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap();
+    rooms.queues.delivery().streams().append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +66,7 @@ async fn every_kind_of_consumer_is_found_behind_but_no_watcher_and_no_filter_tha
     v1.until("/v1/findings", |findings| *findings == json!([])).await;
 
     // All messages of the cursor are pending, and none is unread.
-    let consumers = rooms.queues.cursors().consumers();
+    let consumers = rooms.queues.delivery().consumers();
     let audit = Permit::node(old.cursor("audit"));
     let handover = consumers.handover();
     consumers.open(&audit, CursorStart::Offset(4)).await.unwrap();
@@ -104,8 +104,8 @@ async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
     let world = World::new(1, 1);
     let nodes = world.found().await;
     let rooms = nodes[0].rooms();
-    let cursors = rooms.queues.cursors();
-    let consumers = cursors.consumers();
+    let delivery = rooms.queues.delivery();
+    let consumers = delivery.consumers();
     let v1 = V1::of(&nodes[0]).await;
     let stream = redis_stream(rooms).await;
     let future = CursorStart::After { id: Id { ms: 2, seq: 0 }, read: None };
@@ -127,7 +127,7 @@ async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
     assert_eq!(has(&v1, "early", json!([0, 0, 0])).await["lag_seconds"], 0.0);
 
     let removed = [2, 3].map(|seq| Id { ms: 1, seq });
-    assert_eq!(cursors.streams().remove(&Permit::node(stream.clone()), &removed).await, Ok(2));
+    assert_eq!(delivery.streams().remove(&Permit::node(stream.clone()), &removed).await, Ok(2));
     has(&v1, "europe", json!([0, 2, 0])).await;
     let workers = has(&v1, "workers", json!([1, 3, 1])).await;
     assert_eq!((&workers["kind"], &workers["log"]["kind"]), (&json!("redis_group"), &json!("redis_stream")));
@@ -157,7 +157,7 @@ async fn counting_for_a_filter_wakes_no_log() {
     // The leader skips nothing behind the first message that passes, so only the report reads the others.
     add(rooms, &stream, "eu", 1).await;
     filtered(rooms, &stream, "europe", "eu", None).await;
-    rooms.queues.cursors().consumers().describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
+    rooms.queues.delivery().consumers().describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
     add(rooms, &stream, "us", 2).await;
     add(rooms, &stream, "eu", 3).await;
     let is_asleep = || rooms.cluster.groups().iter().any(|group| group.asleep);

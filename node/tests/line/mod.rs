@@ -28,7 +28,7 @@ async fn waiting<T>(node: &Node, name: &str, begin: impl FnOnce() -> T) -> T {
     let queues = &node.rooms().queues;
     let cursor = until("the stream", async || queues.stream(name).ok().flatten()).await.cursor("crew");
     let worker = begin();
-    until("a waiting worker", async || (queues.cursors().waiting_for(&cursor) == 1).then_some(())).await;
+    until("a waiting worker", async || (queues.delivery().waiting_for(&cursor) == 1).then_some(())).await;
     worker
 }
 

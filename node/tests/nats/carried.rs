@@ -25,7 +25,7 @@ async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
     append(node.rooms(), &stream, "job").await;
     let applied = async || {
         let first = ReadRange::tail(RangeBound::START, 1);
-        node.rooms().queues.cursors().streams().read(&Permit::node(stream.clone()), first).await.unwrap().seen.applied
+        node.rooms().queues.delivery().streams().read(&Permit::node(stream.clone()), first).await.unwrap().seen.applied
     };
 
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();

@@ -79,7 +79,7 @@ async fn a_peek_and_a_seek_show_only_what_the_filter_passes() {
     let queues = &node.rooms().queues;
     let cursor = Permit::node(queues.stream("jobs").unwrap().unwrap().cursor("crew"));
 
-    let administration = queues.cursors().administration();
+    let administration = queues.delivery().administration();
     let peeked = administration.peek_cursor(&cursor, 0, 10).await.unwrap();
     assert_eq!(peeked.iter().map(|message| message.offset).collect::<Vec<_>>(), [1]);
     assert_eq!(administration.move_cursor(&cursor, SeekTo::Start, false).await.unwrap().unread_after, 1);

@@ -53,7 +53,7 @@ async fn entries(node: &Node) -> u64 {
     let stream = Permit::node(log(node));
     node.rooms()
         .queues
-        .cursors()
+        .delivery()
         .streams()
         .read(&stream, ReadRange::tail(RangeBound::END, 0))
         .await

@@ -20,11 +20,11 @@ async fn a_stream_expires_by_its_last_renewal_and_a_new_leader_counts_on() {
     let stream = create(nodes[0].rooms(), "chat").await;
     let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
     let (leader, rooms) = (leader.id, other.rooms().clone());
-    let streams = rooms.queues.cursors().streams();
+    let streams = rooms.queues.delivery().streams();
     let described = Permit::node(stream.clone());
     let deletable = Permit::node(stream);
 
-    let queue = StreamHandle::of_queue(declare(&rooms, "jobs", Arguments::default()).await);
+    let queue = StreamHandle::from_queue(declare(&rooms, "jobs", Arguments::default()).await);
     let refused = streams.renew_stream(&Permit::node(queue), Lifetime::default(), Some(1)).await;
     assert!(matches!(refused, Err(StreamError::Kind(_))), "{refused:?}");
 

@@ -29,7 +29,7 @@ async fn filled(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
 
 async fn purged(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
     let queue = filled(node, name, arguments).await;
-    node.rooms().queues.cursors().queues().purge(&Permit::node(queue.clone())).await.unwrap();
+    node.rooms().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
     queue
 }
 
@@ -77,7 +77,7 @@ async fn only_history_that_nobody_asked_for_gives_way_and_a_trim_frees_the_rest(
     commit_on(&node, "read").await;
     leave_free(&node, 14);
     until_history_is_below(&node, &plain, 1).await;
-    assert_eq!(queues.cursors().queues().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
+    assert_eq!(queues.delivery().queues().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
 
     assert!(
         queues.trim(&Caller::owner(), &Permit::node(retained.clone()), false).await.unwrap().history_bytes_before
@@ -130,7 +130,7 @@ async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_dis
     let queue = filled(&node, "jobs", Arguments::default()).await;
     let mut holder = Consumer::of(node.rooms(), &queue, 1).await;
     let held = holder.next().await;
-    node.rooms().queues.cursors().queues().purge(&Permit::node(queue.clone())).await.unwrap();
+    node.rooms().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
 
     leave_free(&node, 5);
     until("a full disk", || async { node.rooms().is_disk_full().then_some(()) }).await;

@@ -67,7 +67,7 @@ pub async fn declare(rooms: &Rooms, name: &str, arguments: Arguments) -> Arc<Que
 pub async fn publish(rooms: &Rooms, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
     let outcomes = texts
         .into_iter()
-        .map(|text| rooms.queues.cursors().queues().publish_to(Permit::node(queue.clone()), message(&text)));
+        .map(|text| rooms.queues.delivery().queues().publish_to(Permit::node(queue.clone()), message(&text)));
     for outcome in join_all(outcomes.collect::<Vec<_>>()).await {
         outcome.expect("a confirmed message");
     }
@@ -89,7 +89,7 @@ impl Consumer {
         let (told, events) = mpsc::channel(4);
         let subscription = rooms
             .queues
-            .cursors()
+            .delivery()
             .queues()
             .consume(&Permit::node(queue.clone()), spec(credit), told)
             .await
@@ -164,7 +164,7 @@ async fn messages_come_in_order_and_back_to_their_places() {
     };
     assert_eq!((later.offset, later.redelivered, later.failures), (1, true, 1));
     drop(one);
-    let queues = rooms.queues.cursors().queues();
+    let queues = rooms.queues.delivery().queues();
     // A consumer that subscribes before all messages are requeued would get later messages first.
     until("all back", || async { queues.counts(&queue).await.ok().filter(|counts| counts.unacked == 0) }).await;
     let mut two = Consumer::of(rooms, &queue, 100).await;
@@ -195,7 +195,7 @@ async fn any_node_is_a_gateway() {
         consumer.settle(&delivered, Verdict::Accept);
     }
     let counts = until("an end", || async {
-        other.rooms().queues.cursors().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
+        other.rooms().queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.consumers), (0, 2));
@@ -230,7 +230,7 @@ async fn a_new_leader_lets_consumers_keep_what_they_hold() {
     eprintln!("all was delivered {:?} after the leader went", began.elapsed());
     held[5..].iter().for_each(|delivered| holds.settle(delivered, Verdict::Accept));
     let counts = until("an end", || async {
-        gateway.rooms().queues.cursors().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
+        gateway.rooms().queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.consumers), (0, 2));
@@ -247,7 +247,7 @@ async fn messages_wait_expire_and_come_by_priority() {
     let late = says(PublishOptions { delay_ms: Some(400), ..PublishOptions::default() }, "late");
     let short = says(PublishOptions { ttl_ms: Some(50), ..PublishOptions::default() }, "short");
     let high = says(PublishOptions { priority: Some(9), ..PublishOptions::default() }, "high");
-    let queues = rooms.queues.cursors().queues();
+    let queues = rooms.queues.delivery().queues();
     for message in [message("plain"), late, short, high] {
         queues.publish_to(Permit::node(queue.clone()), message).await.expect("confirmed");
     }
@@ -271,7 +271,7 @@ async fn full_queues_drop_or_refuse() {
     let bounded = Arguments { max_length: Some(3), ..Arguments::default() };
     let drops = declare(rooms, "drops", bounded.clone()).await;
     publish(rooms, &drops, numbers(0..10)).await;
-    let queues = rooms.queues.cursors().queues();
+    let queues = rooms.queues.delivery().queues();
     until("three", || async { queues.counts(&drops).await.ok().filter(|counts| counts.ready == 3) }).await;
     let mut consumer = Consumer::of(rooms, &drops, 9).await;
     assert_eq!(texts(&consumer.take(3).await), numbers(7..10));
@@ -346,7 +346,7 @@ async fn dead_letters_arrive_once_with_their_history() {
         mourner.hears_nothing().await;
     }
     let counts = until("an end", || async {
-        rooms.queues.cursors().queues().counts(&queue).await.ok().filter(|c| c.dead_pending == 0)
+        rooms.queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.dead_pending == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.unacked), (0, 0));
@@ -367,7 +367,7 @@ async fn queues_end_by_their_own_rules() {
     drop(second);
     until("its end", || async { rooms.queues.queue("/", "brief").is_none().then_some(()) }).await;
     let (told, _events) = mpsc::channel(1);
-    let queues = rooms.queues.cursors().queues();
+    let queues = rooms.queues.delivery().queues();
     let refused = queues.consume(&Permit::node(queue.clone()), self::spec(1), told).await;
     assert_eq!(refused.err(), Some(ConsumeError::NotFound));
 
@@ -404,7 +404,7 @@ async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
         publish(rooms, &queue, ["first".to_owned()]).await;
         let refused = async |node: &Node| loop {
             if let Err(error) =
-                node.rooms().queues.cursors().queues().publish_to(Permit::node(queue.clone()), message("again")).await
+                node.rooms().queues.delivery().queues().publish_to(Permit::node(queue.clone()), message("again")).await
             {
                 return error;
             }
@@ -426,7 +426,7 @@ async fn any_node_tells_how_a_queue_stands() {
     publish(&rooms, &queue, numbers(0..10)).await;
     rooms
         .queues
-        .cursors()
+        .delivery()
         .queues()
         .publish_to(
             Permit::node(queue.clone()),
@@ -440,7 +440,7 @@ async fn any_node_tells_how_a_queue_stands() {
     consumer.take(4).await;
     // The committed state and the leader's counts are updated one after the other, so wait for both.
     let dropped = |stats: &QueueStats| stats.dead.rejected == 1 && stats.counts.ready == 5;
-    let reports = rooms.queues.cursors().reports();
+    let reports = rooms.queues.delivery().reports();
     let stats = until("one dead", || async { reports.queue_stats(&queue).await.filter(dropped) }).await;
     let counts = stats.counts;
     assert_eq!((counts.unacked, counts.delayed, counts.consumers, counts.dead_pending), (4, 1, 1, 0));

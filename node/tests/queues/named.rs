@@ -30,14 +30,14 @@ pub async fn append(rooms: &Rooms, stream: &StreamHandle, subject: &str) {
     let entry =
         NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id: WantedId::Next, once: None };
     let appended =
-        rooms.queues.cursors().streams().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
+        rooms.queues.delivery().streams().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
     appended.await.expect("a stored record");
 }
 
 #[tokio::test]
 async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
     let node = start().await;
-    let consumers = node.rooms().queues.cursors().consumers();
+    let consumers = node.rooms().queues.delivery().consumers();
     let stream = create(node.rooms(), "orders").await;
     for _ in 0..3 {
         append(node.rooms(), &stream, "eu").await;
@@ -63,7 +63,7 @@ async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
 #[tokio::test]
 async fn a_take_that_gets_no_answer_is_given_back() {
     let node = start().await;
-    let consumers = node.rooms().queues.cursors().consumers();
+    let consumers = node.rooms().queues.delivery().consumers();
     let stream = create(node.rooms(), "jobs").await;
     append(node.rooms(), &stream, "job").await;
     let cursor = Permit::node(stream.cursor("workers"));
@@ -87,7 +87,7 @@ async fn a_take_that_gets_no_answer_is_given_back() {
 #[tokio::test]
 async fn a_group_replaces_a_reader_that_yields_its_name_and_is_spared_its_receipts() {
     let node = start().await;
-    let consumers = node.rooms().queues.cursors().consumers();
+    let consumers = node.rooms().queues.delivery().consumers();
     let stream = create(node.rooms(), "jobs").await;
     append(node.rooms(), &stream, "job").await;
     let cursor = Permit::node(stream.cursor("workers"));
@@ -117,8 +117,8 @@ async fn only_a_leader_with_a_majority_says_that_a_stream_has_nothing_to_trim_ta
     let stream = create(nodes[0].rooms(), "idle").await;
     let leader = leader_and_other(&nodes, stream.queue()).await.0;
     let rooms = leader.rooms().clone();
-    let consumers = rooms.queues.cursors().consumers();
-    let streams = rooms.queues.cursors().streams();
+    let consumers = rooms.queues.delivery().consumers();
+    let streams = rooms.queues.delivery().streams();
     let cursor = Permit::node(stream.cursor("workers"));
     consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
 
@@ -148,7 +148,7 @@ async fn only_a_leader_with_a_majority_calls_a_queue_empty() {
     let queue = declare(nodes[0].rooms(), "idle", Arguments::default()).await;
     let leader = leader_and_other(&nodes, &queue).await.0;
     let rooms = leader.rooms().clone();
-    let queues = rooms.queues.cursors().queues();
+    let queues = rooms.queues.delivery().queues();
     let readable = Permit::node(queue.clone());
     assert!(queues.get(&readable).await.expect("an answer").is_none());
     assert_eq!(queues.counts(&queue).await.expect("counts").ready, 0);
@@ -165,7 +165,7 @@ async fn the_next_leader_knows_when_a_consumer_last_asked_in_vain() {
     let stream = create(nodes[0].rooms(), "polled").await;
     let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
     let (leader, rooms) = (leader.id, other.rooms().clone());
-    let consumers = rooms.queues.cursors().consumers();
+    let consumers = rooms.queues.delivery().consumers();
     let cursor = Permit::node(stream.cursor("workers"));
     consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
     consumers.add_consumer(&cursor, "ann").await.expect("a new consumer");

@@ -22,7 +22,7 @@ async fn declare_ordered(node: &Node, name: &str, arguments: Arguments) -> Arc<Q
         queues.declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
     })
     .await;
-    until("an open queue", || async { queues.cursors().queues().counts(&queue).await.ok() }).await;
+    until("an open queue", || async { queues.delivery().queues().counts(&queue).await.ok() }).await;
     queue
 }
 
@@ -56,7 +56,7 @@ async fn dead_letters_and_redriven_messages_keep_their_key() {
         consumer.settle(&delivered, Verdict::Reject(Reason::Rejected));
     }
     until("both letters", || async {
-        rooms.queues.cursors().queues().counts(&failed).await.ok().filter(|it| it.ready == 2)
+        rooms.queues.delivery().queues().counts(&failed).await.ok().filter(|it| it.ready == 2)
     })
     .await;
     let redriven = rooms.queues.redrive(&Caller::owner(), &Permit::node(failed.clone()), None, 2, None).await;
@@ -79,7 +79,7 @@ async fn more_delayed_messages_than_a_window_has_places_stop_no_other_key() {
     let tomorrow = PublishOptions { delay_ms: Some(86_400_000), ..PublishOptions::default() };
     for _ in 0..=KEY_WINDOW_MAX / KEY_READ_MAX {
         let publish =
-            |_| rooms.queues.cursors().queues().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
+            |_| rooms.queues.delivery().queues().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
         let outcomes = join_all((0..KEY_READ_MAX).map(publish)).await;
         assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     }
@@ -109,7 +109,7 @@ async fn three_hot_keys_are_a_warning_until_their_messages_are_gone() {
     for part in ["queue hot", r#""a""#, r#""b""#, r#""c""#] {
         assert!(what.contains(part), "{what}");
     }
-    let reports = rooms.queues.cursors().reports();
+    let reports = rooms.queues.delivery().reports();
     assert!(reports.hot_key(&queue).await.is_some());
     assert_eq!(reports.reached_bounds_here().len(), 1);
 

@@ -43,7 +43,7 @@ async fn pause(node: &Node, group: GroupId) -> Pause {
 
 fn has_deletion_mark(node: &Node, queue: &Queue) -> bool {
     let backoff =
-        node.rooms().queues.cursors().reports().read_cursor(queue.partition_group, |cursor| cursor.config().backoff);
+        node.rooms().queues.delivery().reports().read_cursor(queue.partition_group, |cursor| cursor.config().backoff);
     backoff.flatten().is_some_and(|backoff| backoff.first_ms < 0)
 }
 
@@ -59,7 +59,7 @@ async fn a_declaration_waits_for_the_deletion_and_creates_a_new_queue() {
         let consumer = Consumer::of(rooms, &old, 1).await;
         let paused = pause(&node, old.partition_group).await;
         drop(consumer);
-        let is_closed = || rooms.queues.cursors().reports().queues_led_here(Some(old.partition_group)).is_empty();
+        let is_closed = || rooms.queues.delivery().reports().queues_led_here(Some(old.partition_group)).is_empty();
         until("a closed queue", || async { is_closed().then_some(()) }).await;
 
         let mut declaring = pin!(declare_once(rooms, spec));
@@ -91,7 +91,7 @@ async fn a_new_leader_serves_nothing_while_the_deletion_of_its_predecessor_is_in
     until("the new leader", || async { replica(successor, queue.partition_group).filter(raft::Group::knows_end) })
         .await;
 
-    let queues = successor.rooms().queues.cursors().queues();
+    let queues = successor.rooms().queues.delivery().queues();
     let readable = Permit::node(queue.clone());
     let (events, _received) = mpsc::channel(1);
     let resume = async move {
@@ -123,7 +123,7 @@ async fn a_declaration_renews_an_auto_delete_queue_that_waits_for_its_dead_lette
     let queue = declare_once(nodes[0].rooms(), spec.clone()).await;
 
     let rooms = leader_and_other(&nodes, &queue).await.1.rooms();
-    let queues = rooms.queues.cursors().queues();
+    let queues = rooms.queues.delivery().queues();
     let has_letters = async |count: u64| {
         let counts = queues.counts(&queue).await.expect("the queue exists");
         (counts.dead_pending == count).then_some(())

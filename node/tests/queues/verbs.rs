@@ -16,7 +16,7 @@ fn offsets(messages: &[MessageReport]) -> Vec<i64> {
 
 async fn when(rooms: &Rooms, queue: &Arc<Queue>, holds: impl Fn(&QueueCounts) -> bool) -> QueueCounts {
     until("these counts", || async {
-        rooms.queues.cursors().queues().counts(queue).await.ok().filter(|counts| holds(counts))
+        rooms.queues.delivery().queues().counts(queue).await.ok().filter(|counts| holds(counts))
     })
     .await
 }
@@ -30,7 +30,7 @@ async fn a_look_at_messages_takes_none() {
     publish(rooms, &queue, numbers(0..4)).await;
     rooms
         .queues
-        .cursors()
+        .delivery()
         .queues()
         .publish_to(
             Permit::node(queue.clone()),
@@ -95,8 +95,14 @@ async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
     let change = rooms.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
     assert_eq!((change.before.ready, change.after.ready, change.changed), (2, 0, 2));
     publish(rooms, &queue, numbers(10..11)).await;
-    let got =
-        rooms.queues.cursors().queues().get(&Permit::node(queue.clone())).await.expect("an answer").expect("a message");
+    let got = rooms
+        .queues
+        .delivery()
+        .queues()
+        .get(&Permit::node(queue.clone()))
+        .await
+        .expect("an answer")
+        .expect("a message");
     assert_eq!((text(&got.delivered), got.delivered.redelivered), ("10".to_owned(), false));
 }
 

@@ -88,6 +88,6 @@ async fn trim(rooms: Rooms, group: GroupId) -> Option<String> {
     let nothing = TrimRequest { keep: TrimStrategy::Newest(u64::MAX), as_of: None, block: 1, limit: Some(0) };
 
     let began = Instant::now();
-    rooms.queues.cursors().streams().erase_oldest(&stream, nothing).await.ok()?;
+    rooms.queues.delivery().streams().erase_oldest(&stream, nothing).await.ok()?;
     began.elapsed().is_zero().then(|| format!("node {} trims group {group} without a majority", rooms.node_id()))
 }

@@ -183,7 +183,7 @@ async fn cursors_are(calls: &RoomCalls, group: &'static str, is_wanted: CursorTe
 }
 
 async fn look(rooms: Rooms, name: &'static str, is_wanted: CursorTest) -> bool {
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     for index in 0..PHOTOS.partitions {
         let address = CursorAddress { vhost: DEFAULT_VHOST, stream: PHOTOS.name, partition: Some(index), name };
         let Ok(cursor) = administration.cursor_for(&Caller::owner(), Describe, address) else { return false };

@@ -127,7 +127,7 @@ async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
 async fn set_rules(rooms: Rooms, group: &'static str, rules: &'static [(&'static str, &'static str)]) -> bool {
     let owner = Caller::owner();
     let address = CursorAddress { vhost: DEFAULT_VHOST, stream: STREAM, partition: None, name: group };
-    let administration = rooms.queues.cursors().administration();
+    let administration = rooms.queues.delivery().administration();
     let Ok(cursor) = administration.cursor_for(&owner, AlterConfigs, address) else { return false };
 
     let rules = rules.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();

@@ -15,7 +15,7 @@ use crate::gathered::GatheredJson;
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
     of_live_nodes(
         &rooms,
-        views(&rooms.queues.cursors().reports().channels(None).await, |connection| scope.has(&connection.vhost)),
+        views(&rooms.queues.delivery().reports().channels(None).await, |connection| scope.has(&connection.vhost)),
     )
 }
 
@@ -25,7 +25,9 @@ pub async fn of_connection(
     Path(name): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     connections::find(&rooms, &scope, &name).await?;
-    Ok(Json(views(&rooms.queues.cursors().reports().channels(None).await, |connection| connection.name == name).into()))
+    Ok(Json(
+        views(&rooms.queues.delivery().reports().channels(None).await, |connection| connection.name == name).into(),
+    ))
 }
 
 pub async fn one(
@@ -33,7 +35,7 @@ pub async fn one(
     scope: Scope,
     Path(wanted): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
-    let all = rooms.queues.cursors().reports().channels(None).await;
+    let all = rooms.queues.delivery().reports().channels(None).await;
     let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| {
         name(connection, channel) == wanted && scope.has(&connection.vhost)
     };
@@ -45,12 +47,12 @@ pub async fn one(
 }
 
 pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
-    let all = rooms.queues.cursors().reports().channels(None).await;
+    let all = rooms.queues.delivery().reports().channels(None).await;
     of_live_nodes(&rooms, consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
 }
 
 pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
-    consumer_views(rooms, &rooms.queues.cursors().reports().channels(Some(queue)).await, |_, _| true).into()
+    consumer_views(rooms, &rooms.queues.delivery().reports().channels(Some(queue)).await, |_, _| true).into()
 }
 
 fn of_live_nodes(rooms: &Rooms, rows: Vec<Value>) -> GatheredJson<Value> {

@@ -140,7 +140,7 @@ pub async fn get(
     let mut rows = Vec::new();
     let mut unpacker = Unpacker::default();
     while rows.len() < count && !unpacker.is_spent() {
-        let Some(got) = rooms.queues.cursors().queues().get(&queue).await.map_err(refused)? else { break };
+        let Some(got) = rooms.queues.delivery().queues().get(&queue).await.map_err(refused)? else { break };
         let offset = got.delivered.offset;
         let verdict = if let Some(record) = unpacker.record(&got.delivered.record, offset) {
             let content = view::content(&record, &name);
@@ -171,7 +171,7 @@ pub async fn purge(
     Path(Named { vhost, name }): Path<Named>,
 ) -> Result<StatusCode, ApiError> {
     let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
-    rooms.queues.cursors().queues().purge(&queue).await.map_err(refused)?;
+    rooms.queues.delivery().queues().purge(&queue).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -29,7 +29,7 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 const NO_ERLANG: &str = "none";
 
 pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let all_stats = rooms.queues.cursors().reports().all_queue_stats().await;
+    let all_stats = rooms.queues.delivery().reports().all_queue_stats().await;
     let mut connections = rooms.cluster.connections().await;
     connections.retain(|connection| scope.has(&connection.vhost));
     let image = rooms.image();

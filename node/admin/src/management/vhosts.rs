@@ -19,7 +19,7 @@ use super::request::{Scope, declared};
 use super::{ApiError, node_name};
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let all_stats = rooms.queues.cursors().reports().all_queue_stats().await;
+    let all_stats = rooms.queues.delivery().reports().all_queue_stats().await;
     let image = rooms.image();
     let visible = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
     Json(visible.map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
@@ -28,7 +28,7 @@ pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
 pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let vhost =
         rooms.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(ApiError::not_found)?;
-    Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.cursors().reports().all_queue_stats().await)))
+    Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.delivery().reports().all_queue_stats().await)))
 }
 
 pub async fn declare(

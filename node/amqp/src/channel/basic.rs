@@ -107,9 +107,9 @@ impl Channel {
         }
         let subscribed = if queue.is_stream() {
             let reader = self.following(&queue, &consume.arguments, consume.no_ack, spec.credit)?;
-            queues.cursors().streams().follow(&queue, reader, events).await
+            queues.delivery().streams().subscribe(&queue, reader, events).await
         } else {
-            queues.cursors().queues().consume(&queue, spec, events).await
+            queues.delivery().queues().consume(&queue, spec, events).await
         };
         let subscription = Arc::new(subscribed.map_err(|error| unanswered(&queue, error))?);
         let backlog = VecDeque::new();
@@ -131,7 +131,7 @@ impl Channel {
         let queue = self.named(Read, &get.queue)?;
         self.all_arrived().await;
         loop {
-            let got = self.session.rooms().queues.cursors().queues().get(&queue).await;
+            let got = self.session.rooms().queues.delivery().queues().get(&queue).await;
             let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
             let Some(GetResult { delivered, remaining, subscription }) = got else {
                 self.put(basic::GetEmpty {});

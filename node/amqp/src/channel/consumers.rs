@@ -166,7 +166,7 @@ impl Channel {
         let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {
             return self.cancel(tag);
         };
-        let queue_gateway = queues.cursors().queues();
+        let queue_gateway = queues.delivery().queues();
         let is_last =
             queue.spec.auto_delete && queue_gateway.counts(&queue).await.is_ok_and(|counts| counts.consumers == 1);
         self.cancel(tag);

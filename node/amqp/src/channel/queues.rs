@@ -24,7 +24,7 @@ impl Channel {
             Method::Delete(delete) => self.delete_queue(&delete).await,
             Method::Purge(purge) => {
                 let queue = self.named(Read, &purge.queue)?;
-                let purged = self.session.rooms().queues.cursors().queues().purge(&queue).await;
+                let purged = self.session.rooms().queues.delivery().queues().purge(&queue).await;
                 let message_count = purged.map_err(|error| unanswered(&queue, error))?;
                 self.answer(queue::PurgeOk { message_count: clamp(message_count) }, purge.no_wait);
                 Ok(())
@@ -69,7 +69,7 @@ impl Channel {
             let counts = if declare.no_wait && !rooms.queues.is_deleted_when_unused(&queue) {
                 Ok(QueueCounts::default())
             } else {
-                rooms.queues.cursors().queues().counts(&queue).await
+                rooms.queues.delivery().queues().counts(&queue).await
             };
             DeclaredQueue { queue, counts }
         } else {

@@ -2,7 +2,7 @@
 
 use model::controller::topology::{LogOperation, Queue, age_ms};
 use model::exchange::ArgValue;
-use node_core::delivery::{HeaderFilter, ReaderSpec, ReaderStart};
+use node_core::delivery::{HeaderFilter, StreamSubscriptionSpec, SubscriptionStart};
 use wire::amqp::{Table, Value};
 
 use super::{Channel, argument};
@@ -12,7 +12,13 @@ use crate::failure::{Result, failure};
 pub(super) const OFFSET: &str = "x-stream-offset";
 
 impl Channel {
-    pub(super) fn following(&self, stream: &Queue, arguments: &Table, no_ack: bool, credit: u32) -> Result<ReaderSpec> {
+    pub(super) fn following(
+        &self,
+        stream: &Queue,
+        arguments: &Table,
+        no_ack: bool,
+        credit: u32,
+    ) -> Result<StreamSubscriptionSpec> {
         if arguments.get(OFFSET).is_none() && self.session.takes_for_queue(stream) {
             let checked = self.session.rooms().image().check_kind(stream, LogOperation::AmqpConsumeAsQueue);
             checked.map_err(|refusal| failure!(PreconditionFailed, "{refusal}"))?;
@@ -34,25 +40,25 @@ impl Channel {
 
         let start = match arguments.get(OFFSET) {
             Some(value) => start(&argument(&value), self.session.rooms().clock().wall_ms())?,
-            None => ReaderStart::End,
+            None => SubscriptionStart::End,
         };
-        Ok(ReaderSpec { credit, start, filter: filter(arguments)? })
+        Ok(StreamSubscriptionSpec { credit, start, filter: filter(arguments)? })
     }
 }
 
-fn start(value: &ArgValue, now_ms: i64) -> Result<ReaderStart> {
+fn start(value: &ArgValue, now_ms: i64) -> Result<SubscriptionStart> {
     Ok(match (value, value.as_text()) {
-        (_, Some("first")) => ReaderStart::Offset(0),
-        (_, Some("last")) => ReaderStart::LastBatch,
-        (_, Some("next")) => ReaderStart::End,
-        (ArgValue::Int(offset), _) => ReaderStart::Offset(*offset),
+        (_, Some("first")) => SubscriptionStart::Offset(0),
+        (_, Some("last")) => SubscriptionStart::LastBatch,
+        (_, Some("next")) => SubscriptionStart::End,
+        (ArgValue::Int(offset), _) => SubscriptionStart::Offset(*offset),
         (ArgValue::Timestamp(seconds), _) => {
-            ReaderStart::TimeMs(i64::try_from(*seconds).unwrap_or(i64::MAX).saturating_mul(1_000))
+            SubscriptionStart::TimeMs(i64::try_from(*seconds).unwrap_or(i64::MAX).saturating_mul(1_000))
         }
         _ => {
             let forms = "first, last, next, an offset, a timestamp, or an age such as 7D";
             let unknown = |_| failure!(PreconditionFailed, "invalid arg '{OFFSET}': '{value}' is not {forms}");
-            ReaderStart::TimeMs(now_ms.saturating_sub(age_ms(OFFSET, value).map_err(unknown)?).max(0))
+            SubscriptionStart::TimeMs(now_ms.saturating_sub(age_ms(OFFSET, value).map_err(unknown)?).max(0))
         }
     })
 }

@@ -59,7 +59,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
     let wanted = request.number("count")?.unwrap_or(u64::MAX);
     if !request.is_confirmed() {
-        let wanted = wanted.min(request.rooms.queues.cursors().queues().counts(&queue).await?.ready);
+        let wanted = wanted.min(request.rooms.queues.delivery().queues().counts(&queue).await?.ready);
         let targets = match &to {
             Some(to) => html! { p { "All messages are sent to " (queue_link(to)) "." } },
             None => origins(request, &queue, wanted).await?,
@@ -133,8 +133,11 @@ async fn seek(request: &Request) -> Result<Step> {
     let position = request.position("position")?.in_queue().map_err(Failure::invalid)?;
     if !request.is_confirmed() {
         let log = request.rooms.queues.plan_seek(&queue, position).await?;
-        let skipped =
-            if log.offset == log.end { request.rooms.queues.cursors().queues().counts(&queue).await?.ready } else { 0 };
+        let skipped = if log.offset == log.end {
+            request.rooms.queues.delivery().queues().counts(&queue).await?.ready
+        } else {
+            0
+        };
         return Ok(Step::Warning(html! {
             (hidden("position", &log.offset.to_string()))
             p { "Moves the cursor to offset " (log.offset) ". Earlier messages will not be delivered." }
@@ -153,7 +156,7 @@ async fn seek(request: &Request) -> Result<Step> {
 async fn purge(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
     require_cursor(&queue)?;
-    let queues = request.rooms.queues.cursors().queues();
+    let queues = request.rooms.queues.delivery().queues();
     if !request.is_confirmed() {
         let counts = queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");

@@ -167,7 +167,7 @@ async fn create_queue(request: &Request) -> Result<Step> {
 async fn delete_queue(request: &Request) -> Result<Step> {
     let queue = request.authorize(Configure, request.queue()?)?;
     if !request.is_confirmed() {
-        let stats = request.rooms.queues.cursors().reports().stats_with_all_consumers(&queue).await;
+        let stats = request.rooms.queues.delivery().reports().stats_with_all_consumers(&queue).await;
         let counts = stats.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
             p { "Deletes the " (queue.kind().to_string()) " with its messages and bindings. This cannot be undone." }

@@ -108,7 +108,7 @@ fn quota_table(request: &Request, quotas: &Quotas) -> Markup {
 }
 
 pub async fn channels(request: &Request) -> Result<Page> {
-    let mut all = request.rooms.queues.cursors().reports().channels(None).await;
+    let mut all = request.rooms.queues.delivery().reports().channels(None).await;
     let is_wanted = wanted(request);
     all.by_connection.retain(|(connection, _)| is_wanted(connection));
 
@@ -122,7 +122,7 @@ pub async fn channels(request: &Request) -> Result<Page> {
 pub async fn one(request: &Request) -> Result<Page> {
     let (found, mut channels, blocked) = tokio::join!(
         request.connection(),
-        request.rooms.queues.cursors().reports().channels(None),
+        request.rooms.queues.delivery().reports().channels(None),
         request.rooms.cluster.blocked_connections()
     );
     let found = found?;

@@ -21,7 +21,7 @@ const MESSAGES: usize = 15;
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
-    let administration = request.rooms.queues.cursors().administration();
+    let administration = request.rooms.queues.delivery().administration();
     let NamedCursorDetail { cursor, consumers } = administration.cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
     let kind = named.stream.queue().kind();

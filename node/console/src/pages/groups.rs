@@ -121,7 +121,7 @@ fn share_members(request: &Request, group: &ConsumerGroup) -> Markup {
 
 /// The page of each cursor shows its records, and redrives the dead ones.
 async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
-    let all = request.rooms.queues.cursors().reports().gather_cursors(&request.caller, None).await;
+    let all = request.rooms.queues.delivery().reports().gather_cursors(&request.caller, None).await;
     let counts = |cursor: &NamedCursorReport| [cursor.figures.map(|it| it.pending), cursor.figures.map(|it| it.dead)];
     let mut listing = Listing::new(request, "page", ["Partition", "#Lag", "#Behind", "#Pending", "#Dead"]);
     let cursors = listing.page(all.rows.iter().filter(|it| it.share && it.name == group.group), |cursor| {

@@ -31,7 +31,7 @@ const MESSAGES: usize = 15;
 const DEAD: &str = "Dead";
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let all_stats = request.rooms.queues.cursors().reports().all_queue_stats().await;
+    let all_stats = request.rooms.queues.delivery().reports().all_queue_stats().await;
     let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
     let image = request.rooms.image();
     let matches = request.filter();
@@ -97,7 +97,7 @@ pub async fn one(request: &Request) -> Result<Page> {
 
     let from = request.number("from")?.unwrap_or(0);
     let permit = request.rooms.access.authorize_quietly(&request.caller, Read, queue.clone());
-    let reports = request.rooms.queues.cursors().reports();
+    let reports = request.rooms.queues.delivery().reports();
     let cursor = async {
         match &permit {
             Some(queue) => reports.cursor_with_records(queue, from, MESSAGES + 1).await,
@@ -162,7 +162,7 @@ pub async fn one(request: &Request) -> Result<Page> {
 async fn stream(request: &Request, queue: &Queue) -> Page {
     let (report, consumers, charts) = tokio::join!(
         request.rooms.queues.queue_report(queue),
-        request.rooms.queues.cursors().reports().consumers(queue),
+        request.rooms.queues.delivery().reports().consumers(queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
@@ -200,7 +200,7 @@ fn rates(stats: Option<&QueueStats>) -> [Option<f64>; 2] {
 /// A notice for each of the dead-letter queues in which messages are ready.
 async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
     let stats =
-        join_all(targets.iter().map(|target| request.rooms.queues.cursors().reports().queue_stats(target))).await;
+        join_all(targets.iter().map(|target| request.rooms.queues.delivery().reports().queue_stats(target))).await;
     html! {
         @for (target, stats) in targets.iter().zip(stats) {
             @if let Some(ready @ 1..) = stats.filter(|_| !target.is_stream()).map(|stats| stats.counts.ready) {

@@ -71,7 +71,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let rooms = &request.rooms;
     let (groups, cursors) = tokio::join!(
         rooms.groups.gather_groups(),
-        rooms.queues.cursors().reports().gather_cursors(&request.caller, None)
+        rooms.queues.delivery().reports().gather_cursors(&request.caller, None)
     );
 
     let image = rooms.image();

@@ -24,7 +24,7 @@ use crate::widgets::{
 
 /// The page `streams` or `buckets`.
 pub async fn list(request: &Request, page: &'static str, title: &str) -> Result<Page> {
-    let all_stats = request.rooms.queues.cursors().reports().all_queue_stats().await;
+    let all_stats = request.rooms.queues.delivery().reports().all_queue_stats().await;
     let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
     let image = request.rooms.image();
     let matches = request.filter();
@@ -77,7 +77,7 @@ async fn in_own_words(request: &Request, queue: &Queue, form: EntryForm) -> Resu
     let topic = image.topic_by_id(queue.topic).ok_or_else(|| Failure::missing("stream", &queue.name))?;
     let (report, cursors, entries, charts) = tokio::join!(
         request.rooms.queues.queue_report(queue),
-        request.rooms.queues.cursors().reports().gather_cursors(&request.caller, Some(topic)),
+        request.rooms.queues.delivery().reports().gather_cursors(&request.caller, Some(topic)),
         Box::pin(entries(request, topic, form)),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );

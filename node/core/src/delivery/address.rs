@@ -29,7 +29,7 @@ impl StreamHandle {
         Some(Self(image.queue_of_topic(topic.id).cloned().unwrap_or_else(|| Arc::new(plain))))
     }
 
-    pub fn of_queue(queue: Arc<Queue>) -> Self {
+    pub fn from_queue(queue: Arc<Queue>) -> Self {
         Self(queue)
     }
 

@@ -12,7 +12,7 @@ use super::maintenance::Maintenance;
 use super::proposals::Result;
 use super::queue::leader::LeadershipHooks;
 use super::reader::leader::ReaderLeader;
-use super::served_log::Handle;
+use super::served_log::ServedLog;
 use super::share_group::leader::ShareGroupLeader;
 use super::stream::gateway::StreamGateway;
 use super::stream::leader::StreamLeader;
@@ -21,7 +21,7 @@ use super::wait_queue::leader::WaitQueues;
 
 /// The components of one served log. Each component depends only on those listed before it.
 pub(crate) struct LogComponents {
-    pub(crate) log: Arc<Handle>,
+    pub(crate) log: Arc<ServedLog>,
     pub(crate) index: Arc<SubjectIndex>,
     pub(crate) stream: Arc<StreamLeader>,
     pub(crate) wait_queues: Arc<WaitQueues>,
@@ -32,7 +32,7 @@ pub(crate) struct LogComponents {
 }
 
 impl LogComponents {
-    pub(crate) fn new(log: Arc<Handle>, streams: StreamGateway, advisories: AdvisoryListener) -> Self {
+    pub(crate) fn new(log: Arc<ServedLog>, streams: StreamGateway, advisories: AdvisoryListener) -> Self {
         let index = Arc::new(SubjectIndex::new(log.clone()));
         let stream = Arc::new(StreamLeader::new(log.clone(), index.clone(), streams));
         let wait_queues = Arc::new(WaitQueues::new(log.clone()));
@@ -53,8 +53,8 @@ impl LeadershipHooks for LogComponents {
         self.share_groups.reset_cache();
     }
 
-    fn give_rules(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.maintenance.give_rules())
+    fn commit_rules(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.maintenance.commit_rules())
     }
 }
 

@@ -14,9 +14,9 @@ use model::{GroupId, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::key_order::budget::KeyPlaces;
+use super::key_order::budget::KeyBudget;
 use super::queue::now::Now;
-use super::records::RecordReader;
+use super::records::RecordFetcher;
 use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::log::Log;
@@ -51,8 +51,8 @@ struct Inner {
     log: Log,
     cluster: Cluster,
     session: u64,
-    records: RecordReader,
-    key_places: KeyPlaces,
+    records: RecordFetcher,
+    key_budget: KeyBudget,
     /// Weak, because the handler owns components that hold this context.
     handler: Weak<dyn RequestHandler>,
     work: mpsc::UnboundedSender<Work>,
@@ -75,12 +75,12 @@ impl DeliveryContext {
     ) -> (Self, mpsc::UnboundedReceiver<Work>) {
         let (work, receiver) = mpsc::unbounded_channel();
         let session = rand::random();
-        let records = RecordReader::new(log.clone());
-        let inner = Inner { log, cluster, session, records, key_places: KeyPlaces::default(), handler, work };
+        let records = RecordFetcher::new(log.clone());
+        let inner = Inner { log, cluster, session, records, key_budget: KeyBudget::default(), handler, work };
         (Self(Arc::new(inner)), receiver)
     }
 
-    pub(crate) fn log(&self) -> &Log {
+    pub(crate) fn node_logs(&self) -> &Log {
         &self.0.log
     }
 
@@ -93,12 +93,12 @@ impl DeliveryContext {
         self.0.session
     }
 
-    pub(crate) fn records(&self) -> &RecordReader {
+    pub(crate) fn records(&self) -> &RecordFetcher {
         &self.0.records
     }
 
-    pub(crate) fn key_places(&self) -> &KeyPlaces {
-        &self.0.key_places
+    pub(crate) fn key_budget(&self) -> &KeyBudget {
+        &self.0.key_budget
     }
 
     /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
@@ -129,7 +129,7 @@ impl DeliveryContext {
     }
 
     /// Whether the queue does not exist any more, as far as this node knows.
-    pub(crate) fn is_over(&self, queue: &Queue) -> bool {
+    pub(crate) fn is_deleted(&self, queue: &Queue) -> bool {
         is_deleted(&self.image.borrow(), queue)
     }
 
@@ -146,7 +146,7 @@ impl DeliveryContext {
     }
 
     /// After a pause, a replica may take itself for the leader although heartbeats name its successor.
-    pub(crate) fn speaks_for(&self, local: &LocalPartition) -> bool {
+    pub(crate) fn is_leader_of(&self, local: &LocalPartition) -> bool {
         local.raft().knows_end()
             && self.router.leads_on(local)
             && self.leader(local.group()).node == Some(self.node_id())

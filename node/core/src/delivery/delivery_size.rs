@@ -1,7 +1,7 @@
 //! The sizes that the next deliveries of a cursor will have for a client that pulls by bytes. The gateway cannot know
 //! the numbers in their reply subjects, and a message that it gave back for its size would come out of order.
-use super::served_log::Handle;
-use super::{Delivery, StreamEntry};
+use super::served_log::ServedLog;
+use super::{DeliveryNumbers, StreamEntry};
 
 /// What a reply subject has besides its names and numbers, and the zeros that turn its time into nanoseconds.
 const REPLY_BYTES: usize = "$JS.ACK.".len() + "......".len() + "000000".len();
@@ -9,12 +9,12 @@ const REPLY_BYTES: usize = "$JS.ACK.".len() + "......".len() + "000000".len();
 const BLOCK_BYTES: usize = "NATS/1.0\r\n\r\n".len();
 const LINE_BYTES: usize = ": \r\n".len();
 
-impl Handle {
+impl ServedLog {
     /// Without the names of the stream and the consumer. `unread` messages follow this one.
     pub(crate) fn delivery_size(
         &self,
         entry: &StreamEntry,
-        delivery: Delivery,
+        delivery: DeliveryNumbers,
         unread: u64,
         is_headers_only: bool,
     ) -> usize {

@@ -14,10 +14,10 @@ use tokio::sync::oneshot;
 
 use super::components::{LogComponents, LogRegistry};
 use super::context::{DeliveryContext, RequestHandler, Served};
-use super::queue::answers::GatewayState;
-use super::queue::handle::{Command, Synced};
-use super::queue::standing;
-use super::served_log::Handle;
+use super::queue::handle::{Command, ConsumerSync};
+use super::queue::responses::GatewayState;
+use super::queue::sync_state;
+use super::served_log::ServedLog;
 use super::{PEEK_MAX, QueueGateway};
 use crate::rpc::queues::{Request, Response, Unpublished};
 use crate::rpc::streams::{Call, Outcome};
@@ -77,15 +77,15 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
     match request {
         Request::Publish(options) => {
             let unidentified = options.into_iter().map(|options| (options, None));
-            bare(log.publish_here(unidentified, Vec::new(), parts).map(Response::published))
+            bare(log.publish(unidentified, Vec::new(), parts).map(Response::published))
         }
         Request::Append(options) => {
-            let floors = standing::from_parts(parts.get(options.len()..).unwrap_or_default()).unwrap_or_default();
-            bare(log.publish_here(options, floors, parts).map(Response::Appended))
+            let floors = sync_state::from_parts(parts.get(options.len()..).unwrap_or_default()).unwrap_or_default();
+            bare(log.publish(options, floors, parts).map(Response::Appended))
         }
-        Request::Letters(letters) => bare(log.take_letters(&letters, parts).map(Response::published)),
+        Request::Letters(letters) => bare(log.append_dead_letters(&letters, parts).map(Response::published)),
         Request::Stream(call) => Box::pin(async move { serve_stream(&components, call).await }),
-        Request::Load => bare(async move { Response::Stream(components.stream.load_here(parts).await) }),
+        Request::Load => bare(async move { Response::Stream(components.stream.load(parts).await) }),
         Request::Count if log.queue.is_stream() => {
             let stats = log.stats(log.context.queue_now());
             let response = stats.map_or(Response::NotHere, |stats| Response::Counted(stats.counts));
@@ -94,32 +94,32 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
         _ if log.queue.is_stream() => bare(ready(Response::NotHere)),
 
         Request::SyncConsumers { attachment, all, consumers, gone } => {
-            let standings = standing::from_parts(&parts).unwrap_or_default();
-            let synced = Synced { from, attachment, all, consumers, gone, standings };
-            let (admitted, places) = oneshot::channel();
-            let response = log.of_queue.ask(|responder| Command::SyncConsumers { synced, admitted, responder });
-            Box::pin(async move { (response.await, places.await.map(standing::to_parts).unwrap_or_default()) })
+            let sync_states = sync_state::from_parts(&parts).unwrap_or_default();
+            let synced = ConsumerSync { from, attachment, all, consumers, gone, sync_states };
+            let (admitted, ranks) = oneshot::channel();
+            let response = log.queue_loop.ask(|responder| Command::SyncConsumers { synced, admitted, responder });
+            Box::pin(async move { (response.await, ranks.await.map(sync_state::to_parts).unwrap_or_default()) })
         }
-        Request::Settle(settled) => bare(log.of_queue.ask(|responder| Command::Settle { from, settled, responder })),
+        Request::Settle(settled) => bare(log.queue_loop.ask(|responder| Command::Settle { from, settled, responder })),
         Request::Get { attachment, consumer } => {
             let response =
-                log.of_queue.ask(|responder| Command::Get { from, attachment, consumer, awaited: None, responder });
+                log.queue_loop.ask(|responder| Command::Get { from, attachment, consumer, awaited: None, responder });
             Box::pin(async move { with_record(&log, confirmed(&log, response.await).await).await })
         }
-        Request::Purge => bare(log.of_queue.ask(Command::Purge)),
+        Request::Purge => bare(log.queue_loop.ask(Command::Purge)),
         Request::Count => {
             let command = if parts.is_empty() { Command::Count } else { Command::Renew };
-            let response = log.of_queue.ask(command);
+            let response = log.queue_loop.ask(command);
             bare(async move { confirmed(&log, response.await).await })
         }
         Request::Peek { from, count } => {
             let count = PEEK_MAX.min(count as usize);
-            let response = log.of_queue.ask(|responder| Command::Peek { from, count, responder });
+            let response = log.queue_loop.ask(|responder| Command::Peek { from, count, responder });
             Box::pin(async move { with_records(&log, response.await).await })
         }
         Request::Seek(to) => bare(async move {
-            let Ok(to) = log.context.log().offset_of(&log.local, to).await else { return Response::NotHere };
-            log.of_queue.ask(|responder| Command::Seek { to, responder }).await
+            let Ok(to) = log.context.node_logs().offset_of(&log.local, to).await else { return Response::NotHere };
+            log.queue_loop.ask(|responder| Command::Seek { to, responder }).await
         }),
         Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) => bare(ready(Response::NotHere)),
     }
@@ -143,7 +143,7 @@ async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<
 }
 
 /// Adds the message's batch to the response to a get.
-async fn with_record(log: &Handle, response: Response) -> (Response, Vec<Bytes>) {
+async fn with_record(log: &ServedLog, response: Response) -> (Response, Vec<Bytes>) {
     let Response::Got(Some((item, _))) = &response else { return (response, Vec::new()) };
     match log.context.records().records(&log.local, &[item.offset], 0).await {
         Ok(mut found) => match found.batches.remove(&item.offset) {
@@ -153,7 +153,7 @@ async fn with_record(log: &Handle, response: Response) -> (Response, Vec<Bytes>)
                 (response, parts)
             }
             None => {
-                log.of_queue.missing(found.missing);
+                log.queue_loop.missing(found.missing);
                 (Response::NotHere, Vec::new())
             }
         },
@@ -162,7 +162,7 @@ async fn with_record(log: &Handle, response: Response) -> (Response, Vec<Bytes>)
 }
 
 /// Adds the batches to a peek's response, and drops messages that the log does not have.
-async fn with_records(log: &Handle, response: Response) -> (Response, Vec<Bytes>) {
+async fn with_records(log: &ServedLog, response: Response) -> (Response, Vec<Bytes>) {
     let Response::Peeked(mut peeked) = response else { return (response, Vec::new()) };
     let offsets: Vec<i64> = peeked.iter().map(|peeked| peeked.offset).collect();
     let Ok(found) = log.context.records().records(&log.local, &offsets, PEEK_BYTES).await else {
@@ -182,7 +182,7 @@ async fn with_records(log: &Handle, response: Response) -> (Response, Vec<Bytes>
 }
 
 /// A deposed leader lacks its successor's messages and consumers, so it must not call a queue empty or unused.
-async fn confirmed(log: &Handle, response: Response) -> Response {
+async fn confirmed(log: &ServedLog, response: Response) -> Response {
     let may_be_stale = matches!(response, Response::Got(None) | Response::Counted(_));
     if may_be_stale && !log.is_confirmed().await { Response::NotHere } else { response }
 }

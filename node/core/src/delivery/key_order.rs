@@ -11,23 +11,23 @@ use model::cursor::ackset::keys::{HotLine, Read, Wanted};
 use model::stream::{CursorRef, OrderedBy};
 use wire::kafka::batch::Record;
 
-use self::budget::Share;
+use self::budget::WindowBudget;
 use super::page::PAGE_BYTES;
-use super::records::Visible;
-use super::served_log::Handle;
+use super::records::Visibility;
+use super::served_log::ServedLog;
 use crate::base::Error;
 use crate::message::unpacker::Unpacker;
 use crate::message::{REDIS_VALUE, ROUTING_KEY, view};
 use crate::rpc::tools::HotKey;
 
-impl Handle {
+impl ServedLog {
     /// The share of a named cursor's window, or without `cursor` of the queue's.
-    pub(crate) fn key_share(&self, cursor: Option<CursorRef>) -> Share {
-        self.context.key_places().share(self.full_windows.clone(), cursor)
+    pub(crate) fn window_budget(&self, cursor: Option<CursorRef>) -> WindowBudget {
+        self.context.key_budget().for_window(self.full_windows.clone(), cursor)
     }
 
     /// Reads the keys of the first wanted records. A record that is gone or unreadable has no key.
-    pub(crate) async fn read_keys(&self, visible: Visible, by: &OrderedBy, wanted: Wanted) -> Result<Read, Error> {
+    pub(crate) async fn read_keys(&self, visible: Visibility, by: &OrderedBy, wanted: Wanted) -> Result<Read, Error> {
         let found = self.context.records().records_among(visible, &self.local, &wanted.offsets, PAGE_BYTES).await?;
         let mut unpacker = Unpacker::default();
         let mut last_base = None;

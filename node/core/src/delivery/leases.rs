@@ -43,8 +43,8 @@ pub(crate) fn prolongations(machine: &PartitionMachine, now_ms: i64, delay_ms: i
 /// The verdicts for those of the first `count` due messages that have had all their deliveries, and for orphans.
 pub(crate) fn retired(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64, count: usize) -> Vec<Receipt> {
     let due = cursor.due(now_ms, machine.stable_extent()).take(count).filter_map(|offset| cursor.leased(offset));
-    let spent = due.filter(|(_, owner)| cursor.is_spent(owner));
-    spent
+    let exhausted = due.filter(|(_, owner)| cursor.is_spent(owner));
+    exhausted
         .chain(orphans(cursor, machine).take(count).filter_map(|offset| cursor.leased(offset)))
         .map(|(_, owner)| Receipt { offset: owner.offset, deliveries: owner.deliveries, verdict: LeaseVerdict::Retire })
         .collect()
@@ -58,4 +58,9 @@ fn orphans<'a>(cursor: &'a Cursor, machine: &'a PartitionMachine) -> impl Iterat
     let may_have_some = cursor.credit() == 0 && (cursor.leased_ranges(0, start).next().is_some() || !is_whole());
     let pending = cursor.owners(None, Id::ZERO).take(if may_have_some { PAGE_MAX } else { 0 });
     pending.map(|(_, owner)| owner.offset).filter(move |offset| !machine.stream().has(*offset, extent))
+}
+
+/// Converts milliseconds to a duration that can be added to an instant. A negative count becomes zero.
+pub(crate) fn millis(count: i64) -> Duration {
+    Duration::from_millis(count.clamp(0, model::limits::QUEUE_MS_MAX).unsigned_abs())
 }

@@ -13,9 +13,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::consumer::leader::ConsumerLeader;
+use super::leases::millis;
 use super::proposals::Result;
 use super::reader::leader::{OFFER_PARTS, ReaderLeader};
-use super::served_log::Handle;
+use super::served_log::ServedLog;
 use super::share_group::leader::ShareGroupLeader;
 use super::stream::leader::StreamLeader;
 use crate::rpc::subjects::Interest;
@@ -62,7 +63,7 @@ impl Drop for Offered<'_> {
 
 /// The loop that does the background work of one log's leader.
 pub(crate) struct Maintenance {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     stream: Arc<StreamLeader>,
     consumers: Arc<ConsumerLeader>,
     readers: Arc<ReaderLeader>,
@@ -71,7 +72,7 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     pub(crate) fn new(
-        log: Arc<Handle>,
+        log: Arc<ServedLog>,
         stream: Arc<StreamLeader>,
         consumers: Arc<ConsumerLeader>,
         readers: Arc<ReaderLeader>,
@@ -126,11 +127,11 @@ impl Maintenance {
 
     /// Returns when the next round is due if the log stays as it is; `None` if the log needs no maintenance.
     async fn round(&self) -> Result<Option<Duration>> {
-        self.give_rules().await?;
-        self.log.give_entries().await?;
+        self.commit_rules().await?;
+        self.log.commit_upkeep().await?;
         let limits =
             self.log.context.image().subject_stream(&self.log.queue).map(|stream| stream.limits).unwrap_or_default();
-        let of_readers = self.readers.tend_readers().await?;
+        let of_readers = self.readers.maintain().await?;
         let mut cursors = self.consumers.maintained();
         if cursors.is_empty() && limits.age_ms.is_none() {
             return Ok(of_readers);
@@ -138,7 +139,7 @@ impl Maintenance {
 
         self.share_groups.await_recall().await?;
         // A log that refuses this must still be trimmed.
-        let until_spent = self.consumers.retire_spent().await.unwrap_or(REST);
+        let until_exhausted = self.consumers.retire_exhausted().await.unwrap_or(REST);
         let until_resumed = self.consumers.announce_resumed()?;
         let mut pause = self.consumers.expire(self.log.wall_ms()).await?.min(millis(self.stream.trim_by_age().await?));
 
@@ -156,7 +157,7 @@ impl Maintenance {
         if limits.retention == RetentionPolicy::Interest {
             filters.trim_behind_filters().await?;
         }
-        Ok(Some(pause.min(until_spent).min(until_resumed).min(of_readers.unwrap_or(PAUSE_MAX))))
+        Ok(Some(pause.min(until_exhausted).min(until_resumed).min(of_readers.unwrap_or(PAUSE_MAX))))
     }
 
     /// The named cursors have the last part, so a reader that has become one is withdrawn before it is offered again.
@@ -171,7 +172,7 @@ impl Maintenance {
 
         let mut of_cursors = BTreeSet::new();
         for (which, subject) in pushing.unwrap_or_default() {
-            let _or_no_leader = self.readers.follow_reader(&which);
+            let _or_no_leader = self.readers.sync_reader(&which);
             of_cursors.insert(self.log.offer(&which.name, which.generation, subject));
         }
         let mut parts = self.readers.offers();
@@ -192,14 +193,10 @@ impl Maintenance {
         (version < limits.version).then_some(Command::Keep(Named(limits)))
     }
 
-    pub(crate) async fn give_rules(&self) -> Result<()> {
+    pub(crate) async fn commit_rules(&self) -> Result<()> {
         let Some(command) = self.newer_rules() else { return Ok(()) };
         // New rules may make the readers named cursors, which begin at the committed positions.
         self.readers.commit_positions().await?;
         self.log.proposals.run(command).await.map(drop)
     }
-}
-
-fn millis(count: i64) -> Duration {
-    Duration::from_millis(count.clamp(0, model::limits::QUEUE_MS_MAX).unsigned_abs())
 }

@@ -9,7 +9,7 @@ use model::stream::Position;
 use model::subject;
 use wire::kafka::batch::Record;
 
-use super::records::{RecordReader, Visible};
+use super::records::{RecordFetcher, Visibility};
 use crate::log::placed_in;
 use crate::message::ROUTING_KEY;
 use crate::message::unpacker::Unpacker;
@@ -65,7 +65,7 @@ pub(super) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
     routing_key.unwrap_or_else(|| format!("{}.kafka", wire::nats::word(stream))).into()
 }
 
-impl RecordReader {
+impl RecordFetcher {
     /// Reads the records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
     pub(super) async fn entries(
         &self,
@@ -73,7 +73,7 @@ impl RecordReader {
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Fetched, CallError> {
-        let found = self.stored_batches(Visible::Committed, local, wanted, bytes_max).await;
+        let found = self.stored_batches(Visibility::Committed, local, wanted, bytes_max).await;
         let found = found.map_err(|_| CallError::Retry)?;
         let mut stopped_at = Some(found.upto).filter(|upto| *upto < i64::MAX);
 

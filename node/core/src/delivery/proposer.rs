@@ -11,11 +11,11 @@ use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rule
 use tokio::time::{Instant, sleep};
 
 use super::consumer::leader::ConsumerLeader;
-use super::consumer::leader::plan::Planned;
-use super::key_order::windows::{UNUSED, Windows};
+use super::consumer::leader::plan::PlannedTake;
+use super::key_order::windows::{WINDOW_IDLE_TIMEOUT, Windows};
 use super::leases::prolongations;
-use super::proposals::{Job, TURN_MAX, Waiting};
-use super::served_log::{Handle, commit};
+use super::proposals::{BATCH_MAX, Proposal, QueuedTake};
+use super::served_log::{ServedLog, commit};
 use super::share_group::leader::{ShareGroupLeader, recalls};
 use crate::peer::clock::TimeOfDay;
 use crate::rpc::streams::CallError;
@@ -29,14 +29,18 @@ const LEASE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The loop that proposes all commands for the stream and the named cursors of one log.
 pub(crate) struct Proposer {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     consumers: Arc<ConsumerLeader>,
     share_groups: Arc<ShareGroupLeader>,
     windows: Windows,
 }
 
 impl Proposer {
-    pub(crate) fn new(log: Arc<Handle>, consumers: Arc<ConsumerLeader>, share_groups: Arc<ShareGroupLeader>) -> Self {
+    pub(crate) fn new(
+        log: Arc<ServedLog>,
+        consumers: Arc<ConsumerLeader>,
+        share_groups: Arc<ShareGroupLeader>,
+    ) -> Self {
         Self { log, consumers, share_groups, windows: Windows::default() }
     }
 
@@ -52,11 +56,11 @@ impl Proposer {
             // A leader without a quorum refuses acknowledgements before they become jobs, so the loop must see that
             // break by itself, also within one term.
             let has_holders = has_recalled && self.log.machine(recalls).is_ok_and(|commands| !commands.is_empty());
-            let jobs = tokio::select! {
+            let proposals = tokio::select! {
                 biased;
-                jobs = self.log.proposals.next() => jobs,
+                proposals = self.log.proposals.next_batch() => proposals,
                 Ok(()) = status.changed(), if has_holders || !self.windows.is_empty() => Vec::new(),
-                () = sleep(UNUSED), if !self.windows.is_empty() => Vec::new(),
+                () = sleep(WINDOW_IDLE_TIMEOUT), if !self.windows.is_empty() => Vec::new(),
             };
             // After a short silence of the quorum, a refused entry would cost all holders their messages.
             while has_holders && raft.knows_end() && raft.can_propose() && !raft.has_lease() {
@@ -84,9 +88,9 @@ impl Proposer {
             }
             if has_recalled {
                 let began = Instant::now();
-                has_recalled = Box::pin(self.turn(jobs)).await && is_unbroken();
+                has_recalled = Box::pin(self.propose_batch(proposals)).await && is_unbroken();
                 stall = began.elapsed();
-                self.windows.show(&self.log);
+                self.windows.report_full(&self.log);
             }
         }
     }
@@ -105,61 +109,61 @@ impl Proposer {
         let delay_ms = (stall * 3).min(STALL_MAX).as_millis() as i64;
         let commands = self.log.machine(|machine| prolongations(machine, now_ms, delay_ms));
         let Ok(mut commands) = commands else { return false };
-        commands.truncate(TURN_MAX);
+        commands.truncate(BATCH_MAX);
         commands.is_empty() || self.propose(commands).await.is_some()
     }
 
     /// Returns false if a recall must follow: consumers give up their messages after an entry that may not be
     /// committed, and the cursors of a copy have consumers that never were here.
-    async fn turn(&mut self, jobs: Vec<Job>) -> bool {
-        let mut takes: BTreeMap<CursorRef, Vec<Waiting>> = BTreeMap::new();
+    async fn propose_batch(&mut self, proposals: Vec<Proposal>) -> bool {
+        let mut takes: BTreeMap<CursorRef, Vec<QueuedTake>> = BTreeMap::new();
         let mut others = Vec::new();
         let mut responders = Vec::new();
-        for job in jobs {
-            match job {
+        for proposal in proposals {
+            match proposal {
                 // Nobody would get the messages.
-                Job::Take(_, waiting) if waiting.responder.is_closed() => {}
-                Job::Take(which, waiting) => {
+                Proposal::Take(_, queued) if queued.responder.is_closed() => {}
+                Proposal::Take(which, queued) => {
                     // The gateway waits only for its last attempt, so no earlier one may get the messages.
                     let of_cursor = takes.entry(which).or_default();
-                    of_cursor.retain(|earlier| earlier.token != waiting.token);
-                    of_cursor.push(waiting);
+                    of_cursor.retain(|earlier| earlier.token != queued.token);
+                    of_cursor.push(queued);
                 }
-                Job::Run(command, responder) => {
+                Proposal::Run(command, responder) => {
                     // The locks that a share group's consumer frees are for the takes of the same entry.
                     let overtakes = matches!(command, Command::Change(_, Change::Acknowledge(_)));
                     let place = if overtakes { leading_accepts(&others) } else { others.len() };
                     others.insert(place, command);
                     responders.insert(place, responder);
                 }
-                Job::Configure(which, changes, responder) => {
-                    let Ok(stored) = self.log.named(which, |cursor, _| cursor.rules().clone()) else { continue };
+                Proposal::Configure(which, changes, responder) => {
+                    let Ok(stored) = self.log.with_cursor(which, |cursor, _| cursor.rules().clone()) else { continue };
                     others.push(configure(which, stored, &others, &changes));
                     responders.push(responder);
                 }
-                Job::Pass(responder) => _ = responder.send(Ok(())),
+                Proposal::Barrier(responder) => _ = responder.send(Ok(())),
             }
         }
 
         // Only acknowledgements come before the takes: they make room, and any other command may spoil a plan.
         let accepts = leading_accepts(&others);
         let later = others.split_off(accepts);
-        let mut planned: Vec<Planned> = Vec::new();
-        for (which, waiting) in takes {
-            let of_cursor = if self.log.named(which, |cursor, _| cursor.share().is_some()) == Ok(true) {
-                Box::pin(self.share_groups.plan_batches(&mut self.windows, which, waiting, &others)).await
+        let mut planned: Vec<PlannedTake> = Vec::new();
+        for (which, queued) in takes {
+            let of_cursor = if self.log.with_cursor(which, |cursor, _| cursor.share().is_some()) == Ok(true) {
+                Box::pin(self.share_groups.plan_batches(&mut self.windows, which, queued, &others)).await
             } else {
-                self.consumers.plan(&mut self.windows, which, waiting, &accepted_by(&others, which)).await
+                self.consumers.plan(&mut self.windows, which, queued, &accepted_by(&others, which)).await
             };
             planned.extend(of_cursor.unwrap_or_default());
         }
         let commands: Vec<Command> =
-            others.into_iter().chain(planned.iter().map(Planned::command)).chain(later).collect();
+            others.into_iter().chain(planned.iter().map(PlannedTake::command)).chain(later).collect();
         if commands.is_empty() {
             return true;
         }
 
-        commands.iter().for_each(|command| self.windows.expect(&self.log, command));
+        commands.iter().for_each(|command| self.windows.note_command(&self.log, command));
         let needs_maintenance = commands.iter().any(changes_maintenance);
         let loads = commands.iter().any(|command| matches!(command, Command::EndLoad(_)));
         let Some(mut replies) = self.propose(commands).await else {
@@ -175,7 +179,7 @@ impl Proposer {
             let _gone = responder.send(reply.map_err(CallError::Refused));
         }
         for (planned, reply) in planned.into_iter().zip(taken) {
-            self.consumers.answer(planned, reply).await;
+            self.consumers.complete_take(planned, reply).await;
         }
         !loads
     }

@@ -17,7 +17,7 @@ const GAP_MAX: i64 = 64;
 
 /// The batches that a read finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Visible {
+pub(crate) enum Visibility {
     /// Plain and committed batches below the last stable offset: all that a consumer may get.
     Committed,
     /// Plain, committed and open batches below the high watermark.
@@ -28,7 +28,7 @@ pub(crate) enum Visible {
     All,
 }
 
-impl Visible {
+impl Visibility {
     /// What the consumers of a named cursor may get.
     pub(crate) fn of(cursor: &Cursor) -> Self {
         if cursor.share().is_some_and(|share| share.reads_uncommitted) { Self::Uncommitted } else { Self::Committed }
@@ -48,7 +48,7 @@ impl Visible {
 pub(crate) struct Found {
     /// By offset: the base offset of its batch, and the batch as clients get it.
     pub(crate) batches: BTreeMap<i64, (i64, Bytes)>,
-    /// Offsets that the log does not have, or whose batches are not [`Visible`].
+    /// Offsets that the log does not have, or whose batches are not [`Visibility`].
     pub(crate) missing: Vec<i64>,
     /// Offsets from here on exceeded the byte limit and were not read.
     pub(crate) upto: i64,
@@ -67,7 +67,7 @@ struct Reading<'a> {
     wanted: &'a [i64],
     /// The index of the next offset in `wanted`.
     at: usize,
-    visible: Visible,
+    visible: Visibility,
     /// The scan under way says nothing about the offsets from here on.
     end: i64,
     bytes: usize,
@@ -76,7 +76,7 @@ struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    fn new(wanted: &'a [i64], bytes_max: usize, visible: Visible) -> Self {
+    fn new(wanted: &'a [i64], bytes_max: usize, visible: Visibility) -> Self {
         Self { wanted, at: 0, visible, end: 0, bytes: 0, bytes_max, found: Located::default() }
     }
 
@@ -124,11 +124,11 @@ impl<'a> Reading<'a> {
 }
 
 /// Reads records by offset from the replicas on this node.
-pub(crate) struct RecordReader {
+pub(crate) struct RecordFetcher {
     log: Log,
 }
 
-impl RecordReader {
+impl RecordFetcher {
     pub(super) fn new(log: Log) -> Self {
         Self { log }
     }
@@ -143,13 +143,13 @@ impl RecordReader {
         wanted: &[i64],
         bytes_max: usize,
     ) -> Result<Found, Error> {
-        self.records_among(Visible::Committed, local, wanted, bytes_max).await
+        self.records_among(Visibility::Committed, local, wanted, bytes_max).await
     }
 
     /// As [`Self::records`], for a caller that also needs batches which no consumer may get.
     pub(crate) async fn records_among(
         &self,
-        visible: Visible,
+        visible: Visibility,
         local: &LocalPartition,
         wanted: &[i64],
         bytes_max: usize,
@@ -166,7 +166,7 @@ impl RecordReader {
     /// As [`Self::records_among`], without a copy.
     pub(crate) async fn stored_batches<'a>(
         &self,
-        visible: Visible,
+        visible: Visibility,
         local: &LocalPartition,
         wanted: &'a [i64],
         bytes_max: usize,
@@ -183,7 +183,7 @@ impl RecordReader {
                 reading.miss();
                 continue;
             }
-            let stops_early = visible == Visible::Committed && !planted::is(Bug::OpenRecordMissing);
+            let stops_early = visible == Visibility::Committed && !planted::is(Bug::OpenRecordMissing);
             reading.end = if stops_early { bounds.last_stable } else { bounds.high_watermark };
             if from >= reading.end {
                 return Err(Error::OffsetNotAvailable);
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     /// Reads offsets 0 to 5 of a log with one record in each batch. Returns those found, and those missing.
-    fn read(visible: Visible, end: i64) -> (Vec<i64>, Vec<i64>) {
+    fn read(visible: Visibility, end: i64) -> (Vec<i64>, Vec<i64>) {
         use BatchKind::{Aborted, Data, Marker, Open};
         let wanted = [0, 1, 2, 3, 4, 5];
         let mut reading = Reading { end, ..Reading::new(&wanted, 100, visible) };
@@ -232,9 +232,9 @@ mod tests {
 
     #[test]
     fn markers_and_aborted_records_are_missing_and_open_ones_never() {
-        assert_eq!(read(Visible::Committed, 3), (vec![1], vec![0, 2]));
-        assert_eq!(read(Visible::Unaborted, 6), (vec![1, 3, 4], vec![0, 2, 5]));
-        assert_eq!(read(Visible::Uncommitted, 6), (vec![0, 1, 3, 4], vec![2, 5]));
-        assert_eq!(read(Visible::All, 6), (vec![0, 1, 2, 3, 4, 5], vec![]));
+        assert_eq!(read(Visibility::Committed, 3), (vec![1], vec![0, 2]));
+        assert_eq!(read(Visibility::Unaborted, 6), (vec![1, 3, 4], vec![0, 2, 5]));
+        assert_eq!(read(Visibility::Uncommitted, 6), (vec![0, 1, 3, 4], vec![2, 5]));
+        assert_eq!(read(Visibility::All, 6), (vec![0, 1, 2, 3, 4, 5], vec![]));
     }
 }

@@ -21,17 +21,17 @@ pub(crate) use super::context::CURSOR;
 use super::context::DeliveryContext;
 use super::key_order::budget::FullWindows;
 use super::page::Fetched;
-use super::proposals::{Result, Turns};
+use super::proposals::{ProposalQueue, Result};
 use super::queue::handle::{Command as QueueCommand, QueueHandle};
-use super::records::Visible;
+use super::records::Visibility;
 use crate::router::LocalPartition;
 use crate::rpc::streams::{CallError, Outcome, ReadWatermark};
 
 /// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
-pub(crate) const WAIT: Duration = Duration::from_secs(2);
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A replica on this node whose log is served as a queue, as a stream, or to named cursors.
-pub(crate) struct Handle {
+pub(crate) struct ServedLog {
     pub(crate) context: DeliveryContext,
     pub(crate) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
@@ -41,17 +41,17 @@ pub(crate) struct Handle {
     /// Sources and targets of dead letters that are missing from the image, and since when.
     missing: Mutex<BTreeMap<CursorId, Instant>>,
     pub(crate) full_windows: FullWindows,
-    pub(crate) of_queue: QueueHandle,
-    pub(crate) proposals: Turns,
+    pub(crate) queue_loop: QueueHandle,
+    pub(crate) proposals: ProposalQueue,
     /// Notified when a named cursor may have dead letters to send.
-    pub(crate) has_letters: Notify,
+    pub(crate) has_dead_letters: Notify,
     /// Notified when the log's need for maintenance may have changed.
     pub(crate) needs_maintenance: Notify,
     /// The records that readers and named cursors have got since the last sample.
     pub(crate) records_read: AtomicU64,
 }
 
-impl Handle {
+impl ServedLog {
     /// Returns the handle, and the receiver for the leader loop.
     pub(crate) fn new(
         context: DeliveryContext,
@@ -59,8 +59,8 @@ impl Handle {
         rules: Arguments,
         local: Arc<LocalPartition>,
     ) -> (Arc<Self>, mpsc::Receiver<QueueCommand>) {
-        let (of_queue, taken) = QueueHandle::new();
-        let handle = Self {
+        let (queue_loop, taken) = QueueHandle::new();
+        let log = Self {
             context,
             queue,
             rules: watch::Sender::new(Arc::new(rules)),
@@ -68,19 +68,19 @@ impl Handle {
             open: AtomicBool::new(false),
             missing: Mutex::default(),
             full_windows: FullWindows::default(),
-            of_queue,
-            proposals: Turns::default(),
-            has_letters: Notify::new(),
+            queue_loop,
+            proposals: ProposalQueue::default(),
+            has_dead_letters: Notify::new(),
             needs_maintenance: Notify::new(),
             records_read: AtomicU64::new(0),
         };
-        (Arc::new(handle), taken)
+        (Arc::new(log), taken)
     }
 
     /// The loops have ended: their callers ask again.
     pub(crate) fn end(&self) {
         self.open.store(false, Ordering::Release);
-        self.proposals.dismiss();
+        self.proposals.close();
         self.local.pulse();
     }
 
@@ -90,7 +90,7 @@ impl Handle {
     }
 
     /// Replaces the rules, and wakes the loop if they differ.
-    pub(crate) fn follow(&self, rules: Arguments) {
+    pub(crate) fn set_rules(&self, rules: Arguments) {
         self.rules.send_if_modified(|known| {
             let differ = **known != rules;
             if differ {
@@ -182,7 +182,7 @@ impl Handle {
 
 /// The log as a cursor sees it. Only a share group may read beyond the last stable offset.
 pub(crate) fn extent_of(cursor: &Cursor, machine: &PartitionMachine) -> Extent {
-    if Visible::of(cursor) == Visible::Committed { machine.stable_extent() } else { machine.extent() }
+    if Visibility::of(cursor) == Visibility::Committed { machine.stable_extent() } else { machine.extent() }
 }
 
 pub(crate) fn seen(machine: &PartitionMachine) -> ReadWatermark {

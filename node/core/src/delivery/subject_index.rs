@@ -20,7 +20,7 @@ use model::stream::{StreamRefusal, StreamView};
 use self::query::{Hits, Query, Subjects, WANTED_MAX};
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::Handle;
+use crate::delivery::served_log::ServedLog;
 use crate::rpc::streams::{CallError, SubjectCount, SubjectCounts};
 
 /// The looks of one call that does bounded work.
@@ -42,13 +42,13 @@ pub(crate) struct Matches {
 
 /// Builds and searches the subject index of one replica.
 pub(crate) struct SubjectIndex {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     /// The offset below which this replica's index of subjects has every record.
     index_reach: AtomicI64,
 }
 
 impl SubjectIndex {
-    pub(crate) fn new(log: Arc<Handle>) -> Self {
+    pub(crate) fn new(log: Arc<ServedLog>) -> Self {
         Self { log, index_reach: AtomicI64::new(0) }
     }
 
@@ -163,7 +163,7 @@ impl SubjectIndex {
     }
 
     /// Counts the matching subjects at the beginning of `span`.
-    pub(crate) async fn subjects_here(&self, patterns: &[String], span: Range<i64>) -> Result<SubjectCounts> {
+    pub(crate) async fn count_subjects(&self, patterns: &[String], span: Range<i64>) -> Result<SubjectCounts> {
         let mut query = Query { patterns: patterns.into(), span, wanted: WANTED_MAX, backwards: false };
         let mut subjects: BTreeMap<String, SubjectCount> = BTreeMap::new();
         for (subject, offsets) in self.look_once(&mut query).await? {

@@ -18,10 +18,10 @@ use tokio::time::Instant;
 use super::components::{LogComponents, LogRegistry};
 use super::consumer::advisories::AdvisoryListener;
 use super::context::{DeliveryContext, Work};
-use super::dead_letters::send_named_letters;
+use super::dead_letters::send_cursor_dead_letters;
 use super::proposer::Proposer;
 use super::queue::leader::Leader;
-use super::{CURSOR, Handle, Offers, QueueGateway, STRAY, StreamGateway, Topology};
+use super::{CURSOR, MISSING_QUEUE_TIMEOUT, Offers, QueueGateway, ServedLog, StreamGateway, Topology};
 use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
@@ -51,7 +51,7 @@ pub(crate) struct Supervisor {
     tasks: JoinSet<()>,
     leaders: BTreeMap<GroupId, (Arc<LogComponents>, AbortHandle)>,
     /// Open cursors of topics that have no queue, and since when.
-    stray: BTreeMap<GroupId, Instant>,
+    orphaned: BTreeMap<GroupId, Instant>,
     /// The partitions that gateways have asked for, as long as their replica is here.
     asked: BTreeSet<GroupId>,
     /// The replicas that work on their index of subjects at a time.
@@ -78,7 +78,7 @@ impl Supervisor {
             topology,
             tasks: JoinSet::new(),
             leaders: BTreeMap::new(),
-            stray: BTreeMap::new(),
+            orphaned: BTreeMap::new(),
             asked: BTreeSet::new(),
             indexing: Arc::new(Semaphore::new(INDEXING_MAX)),
             links: Links(queues),
@@ -142,9 +142,9 @@ impl Supervisor {
         groups.extend(self.links.0.linked_groups());
         groups.into_iter().for_each(|group| self.match_queue(group));
         for (components, _) in self.leaders.values() {
-            components.log.measure();
-            if !components.log.with_letters().is_empty() {
-                components.log.has_letters.notify_one();
+            components.log.sample_rates();
+            if !components.log.dead_letter_cursors().is_empty() {
+                components.log.has_dead_letters.notify_one();
             }
         }
     }
@@ -165,7 +165,7 @@ impl Supervisor {
     fn match_queue(&mut self, group: GroupId) {
         self.links.0.end_links(group);
         let Some(local) = self.context.router.local(group).filter(|local| local.shard().is_none()) else {
-            self.stray.remove(&group);
+            self.orphaned.remove(&group);
             self.asked.remove(&group);
             return self.end_leader(group);
         };
@@ -173,7 +173,7 @@ impl Supervisor {
         if queue.as_ref().is_none_or(|queue| queue.is_stream()) {
             self.close_cursor(&local);
         } else {
-            self.stray.remove(&group);
+            self.orphaned.remove(&group);
         }
         let Some(queue) = queue else { return self.end_leader(group) };
 
@@ -185,7 +185,7 @@ impl Supervisor {
             && !task.is_finished()
         {
             components.maintenance.wake_if_needed();
-            return components.log.follow(rules);
+            return components.log.set_rules(rules);
         }
         self.end_leader(group);
         self.start_leader(group, queue, rules, local);
@@ -193,7 +193,7 @@ impl Supervisor {
 
     /// Builds the components of a log, and runs all their loops in one task.
     fn start_leader(&mut self, group: GroupId, queue: Arc<Queue>, rules: Arguments, local: Arc<LocalPartition>) {
-        let (log, commands) = Handle::new(self.context.clone(), queue, rules, local);
+        let (log, commands) = ServedLog::new(self.context.clone(), queue, rules, local);
         let components = Arc::new(LogComponents::new(log.clone(), self.streams.clone(), self.advisories.clone()));
         // The next scan finds a loop that has panicked, and replaces it.
         let leader = Leader::new(self.links.0.clone(), self.topology.clone(), log, components.clone()).run(commands);
@@ -206,12 +206,12 @@ impl Supervisor {
             let LogComponents { log, index, stream, consumers, share_groups, maintenance, .. } = &*running;
             let named = join5(
                 Proposer::new(log.clone(), consumers.clone(), share_groups.clone()).run(),
-                send_named_letters(log),
+                send_cursor_dead_letters(log),
                 maintenance.run(&offers),
-                consumers.activity().share_seen(),
-                stream.keep_deadlines(topology),
+                consumers.activity().notify_followers(),
+                stream.run_expiry(topology),
             );
-            let indexing = index.keep_index(permits);
+            let indexing = index.run_indexer(permits);
             tokio::select! {
                 biased;
                 () = leader => {}
@@ -236,11 +236,11 @@ impl Supervisor {
     fn close_cursor(&mut self, local: &Arc<LocalPartition>) {
         let open = local.raft().partition(|machine| machine.cursor(CURSOR).is_some()) == Some(true);
         if !open || !local.raft().knows_end() {
-            self.stray.remove(&local.group());
+            self.orphaned.remove(&local.group());
             return;
         }
         // An image that is older than the queue does not know it yet.
-        if self.stray.entry(local.group()).or_insert_with(Instant::now).elapsed() < STRAY {
+        if self.orphaned.entry(local.group()).or_insert_with(Instant::now).elapsed() < MISSING_QUEUE_TIMEOUT {
             return;
         }
         let close = Batch(vec![CursorCommand::Close { cursor: CURSOR }]);

@@ -11,10 +11,10 @@ use storage::codec;
 
 use super::{Golden, check, pin, variants};
 use crate::rpc::streams::{
-    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, Delivery,
+    ByteLimit, Call, CallError, ClaimRequest, ClaimTarget, ConsumerSeen, CursorCall, CursorStart, DeliveryNumbers,
     KeyedRecord, Leased, Lifetime, LoadStep, Outcome, Packed, PendingQuery, Pull, PullError, RangeBound, ReadRange,
     ReadWatermark, ReaderCall, ReaderNote, ReadersMark, ReadersNews, StreamCounters, SubjectCount, SubjectCounts,
-    TakeRequest, Ticket, TrimRequest, TrimStrategy,
+    TakeRequest, TrimRequest, TrimStrategy, WaiterId,
 };
 use crate::rpc::streams::{IdleClaim, IdleMessage};
 
@@ -23,7 +23,7 @@ const TOKEN: u64 = u64::MAX / 3;
 const ID: Id = Id { ms: NOW as u64, seq: 301 };
 pub(super) const AT: Position = Position { offset: 300, id: ID };
 const SEEN: ReadWatermark = ReadWatermark { next: 301, applied: 70_000 };
-const TICKET: Ticket = Ticket { gateway: TOKEN, number: 300, wants_rest: true };
+const WAITER_ID: WaiterId = WaiterId { gateway: TOKEN, number: 300, wants_rest: true };
 const MARK: ReadersMark = ReadersMark { epoch: TOKEN, next: 301, ended: 2 };
 const STREAM: StreamView =
     StreamView { start: 5, next: 301, length: 290, last: ID, last_removed: Id::ZERO, added: 301, cursors: 2 };
@@ -98,9 +98,9 @@ fn calls() {
             SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
             GiveBack: CursorCall::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
             SettleGeneration: CursorCall::SettleGeneration { generation: 70_000, receipts: Vec::new() };
-            TakeInLine: CursorCall::TakeInLine { take: pull.take.clone(), token: TOKEN, ticket: TICKET };
-            PullInLine: CursorCall::PullInLine { pull: pull.clone(), token: TOKEN, ticket: TICKET };
-            AwaitTurns: CursorCall::AwaitTurns { gateway: TOKEN, places: vec![(TICKET, 500)] };
+            TakeOrWait as TakeInLine: CursorCall::TakeOrWait { take: pull.take.clone(), token: TOKEN, waiter_id: WAITER_ID };
+            PullOrWait as PullInLine: CursorCall::PullOrWait { pull: pull.clone(), token: TOKEN, waiter_id: WAITER_ID };
+            AwaitWakeUps as AwaitTurns: CursorCall::AwaitWakeUps { gateway: TOKEN, waiters: vec![(WAITER_ID, 500)] };
             Leave: CursorCall::Leave { gateway: TOKEN, numbers: vec![5, 300] };
             AcceptAndDelete: CursorCall::AcceptAndDelete(vec![ID], DeletePolicy::OnlyAcknowledged);
             ClaimIdle: CursorCall::ClaimIdle { take: pull.take.clone(), min_idle_ms: 60_000, token: TOKEN };
@@ -184,7 +184,8 @@ fn outcomes() {
             last_ms: Some(NOW),
             has_transactions: false,
         };
-        let leased = Leased { deliveries: vec![Delivery { count: 2, sequence: 302 }], unread: 98, dead: vec![5] };
+        let leased =
+            Leased { deliveries: vec![DeliveryNumbers { count: 2, sequence: 302 }], unread: 98, dead: vec![5] };
         let subjects = [("orders.eu".to_owned(), SubjectCount { count: 2, last: 300 })].into();
         let idle = IdleMessage { position: AT, idle_ms: 60_000, deliveries: 2 };
         variants!(golden, Outcome {
@@ -199,7 +200,7 @@ fn outcomes() {
             Claimed: Outcome::Claimed(Claimed { messages: vec![AT], dropped: vec![ID] }, Some(ID));
             Usage: Outcome::Usage(Report(usage));
             Pulled: Outcome::Pulled(page(), leased.clone());
-            Turns: Outcome::Turns(vec![5, 300]);
+            WakeUps as Turns: Outcome::WakeUps(vec![5, 300]);
             News: Outcome::News(ReadersNews { seen: MARK, subjects: Some(vec![name()]), ended: vec![reader()] });
             Lifetime: Outcome::Lifetime(Report(Some(Lifetime { generation: TOKEN, at_ms: Some(NOW), left_ms: Some(300) })));
             Deleted: Outcome::Deleted(vec![DeleteResult::NotFound, DeleteResult::Deleted, DeleteResult::Needed]);

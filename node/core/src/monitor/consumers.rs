@@ -35,7 +35,7 @@ impl Monitor {
             let (groups, queues, logs) = tokio::join!(
                 self.groups.gather_groups(),
                 self.ask_queues(only),
-                self.queues.cursors().reports().gather_reports(caller, only),
+                self.queues.delivery().reports().gather_reports(caller, only),
             );
 
             let mut rows = self.rows(groups.rows.iter(), &queues, &logs);
@@ -76,7 +76,7 @@ impl Monitor {
     /// This node's share, so that each consumer counts once in the cluster.
     pub(super) fn consumers_here(&self, groups: &[ConsumerGroup], logs: &LogReports) -> Vec<ConsumerStatus> {
         let mut queues = Vec::new();
-        for (queue, stats) in self.queues.cursors().reports().queues_led_here(None) {
+        for (queue, stats) in self.queues.delivery().reports().queues_led_here(None) {
             if queue.kind() == LogKind::Queue && self.leads(queue.partition_group) {
                 queues.push((queue, Some(stats)));
             }
@@ -93,7 +93,7 @@ impl Monitor {
 
     /// What a stream retains waits for nobody, so streams are left out.
     async fn ask_queues(&self, only: Option<&Topic>) -> Vec<AskedQueue> {
-        let reports = self.queues.cursors().reports();
+        let reports = self.queues.delivery().reports();
         if let Some(topic) = only {
             let queue = self.image().queue_of_topic(topic.id).filter(|queue| queue.kind() == LogKind::Queue).cloned();
             let Some(queue) = queue else { return Vec::new() };

@@ -31,7 +31,7 @@ impl Monitor {
     /// part in the archive.
     pub(super) async fn reported_findings(&self) -> Vec<Finding> {
         let (reached, long, reports, archive) = tokio::join!(
-            self.queues.cursors().reports().reached_bounds(),
+            self.queues.delivery().reports().reached_bounds(),
             Box::pin(self.long_transactions()),
             self.ask_each(Security {}),
             Box::pin(self.archiver.status())
@@ -75,7 +75,7 @@ impl Monitor {
         health.ready.set(self.cluster.readiness().ready.into());
         health.archive_age.show(archive.age_ms);
 
-        let reached = self.queues.cursors().reports().reached_bounds_here();
+        let reached = self.queues.delivery().reports().reached_bounds_here();
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         reported.extend(archive_findings(&archive));

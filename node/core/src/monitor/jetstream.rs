@@ -60,7 +60,7 @@ impl Monitor {
     }
 
     async fn gather_jetstream(&self) -> JetStreamReport {
-        let logs = self.queues.cursors().reports().gather_reports(&Caller::owner(), None).await;
+        let logs = self.queues.delivery().reports().gather_reports(&Caller::owner(), None).await;
         let image = self.image();
         let mut report = JetStreamReport { time_ms: self.clock().wall_ms(), vhosts: BTreeMap::new(), unknown: 0 };
 

@@ -182,7 +182,7 @@ impl Monitor {
             }
         }
 
-        for (topic, records) in self.queues.cursors().reports().take_records_read() {
+        for (topic, records) in self.queues.delivery().reports().take_records_read() {
             sample.add(ChartTarget::Cluster, 0, records, 0);
             // The chart of a queue shows its workers alone.
             if image.queue_of_topic(topic).is_none_or(|queue| queue.kind() != LogKind::Queue) {
@@ -193,7 +193,7 @@ impl Monitor {
 
     async fn sample_consumers(&self, sample: &mut Sample) {
         let groups = self.groups.record_lags_here().await;
-        let logs = Box::pin(self.queues.cursors().reports().reports_here(ReportDepth::Counts)).await;
+        let logs = Box::pin(self.queues.delivery().reports().reports_here(ReportDepth::Counts)).await;
         for consumer in self.consumers_here(&groups, &logs) {
             sample.now.positions += consumer.details.totals.map_or(1, |totals| totals.partitions);
             if !consumer.ephemeral {

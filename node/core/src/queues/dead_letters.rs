@@ -20,7 +20,7 @@ impl Queues {
         }
 
         let messages = self
-            .cursors()
+            .delivery()
             .reports()
             .cursor_with_records(&Permit::node(queue.clone()), 0, PEEK_MAX)
             .await?

@@ -88,8 +88,8 @@ impl Queues {
     }
 
     async fn has_other_consumers(&self, queue: &Arc<Queue>) -> Result<bool, ConsumeError> {
-        let log = StreamHandle::of_queue(queue.clone());
-        Box::pin(self.cursors().reports().has_other_consumers(log)).await.map_err(|error| match error {
+        let log = StreamHandle::from_queue(queue.clone());
+        Box::pin(self.delivery().reports().has_other_consumers(log)).await.map_err(|error| match error {
             StreamError::Deleted => ConsumeError::NotFound,
             other => ConsumeError::Unavailable(other.to_string()),
         })
@@ -100,7 +100,7 @@ impl Queues {
         let mut fewest = u64::MAX;
         let mut moved = Instant::now();
         loop {
-            let counts = self.cursors().queues().counts(queue).await?;
+            let counts = self.delivery().queues().counts(queue).await?;
             if counts.dead_pending < fewest {
                 fewest = counts.dead_pending;
                 moved = Instant::now();

@@ -1,4 +1,4 @@
-//! What the room `cursors` needs to know of exchanges and policies, and the requests that other nodes send it.
+//! What the room `delivery` needs to know of exchanges and policies, and the requests that other nodes send it.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +21,13 @@ impl Topology for Queues {
     }
 
     /// Leaves out the queues that would close a cycle. Empty if the exchange is missing.
-    fn route_letter(&self, queue: &Queue, rules: &Arguments, death: &Death<'_>, content: &Content) -> Vec<Arc<Queue>> {
+    fn route_dead_letter(
+        &self,
+        queue: &Queue,
+        rules: &Arguments,
+        death: &Death<'_>,
+        content: &Content,
+    ) -> Vec<Arc<Queue>> {
         let Some(exchange) = &rules.dead_letter_exchange else { return Vec::new() };
         let own = content.routing_keys();
         let own: Vec<_> = own.iter().map(key_text).collect();
@@ -56,7 +62,7 @@ impl Topology for Queues {
 impl Queues {
     /// Runs the engine's loops until the node stops.
     pub async fn keep_queues(self) {
-        self.0.cursors.clone().keep(Arc::new(self)).await;
+        self.0.delivery.clone().supervise(Arc::new(self)).await;
     }
 
     /// Serves a request from another node.
@@ -71,7 +77,7 @@ impl Queues {
             Ok(Request::Reply(secret)) => {
                 Box::pin(ready((self.0.replies.put(secret, parts.into_iter().next()), Vec::new())))
             }
-            Ok(request) => self.cursors().serve_request(from, group, request, parts),
+            Ok(request) => self.delivery().serve_request(from, group, request, parts),
             Err(error) => return Box::pin(ready(Err(RemoteError::failed(error)))),
         };
         Box::pin(async move {

@@ -179,7 +179,7 @@ impl Queues {
         caller: &Caller,
         queue: &Arc<Queue>,
     ) -> Result<Permit<Read, StreamHandle>, Forbidden> {
-        let stream = StreamHandle::of_queue(queue.clone());
+        let stream = StreamHandle::from_queue(queue.clone());
         if self.may_read_by_acl(caller, &stream) {
             return Ok(Permit::node(stream));
         }
@@ -191,7 +191,7 @@ impl Queues {
 
     /// Like [`Self::authorize_stream`] for what a page shows unasked: a refusal is neither listed nor logged.
     pub fn readable_stream(&self, caller: &Caller, queue: &Arc<Queue>) -> Option<Permit<Read, StreamHandle>> {
-        let stream = StreamHandle::of_queue(queue.clone());
+        let stream = StreamHandle::from_queue(queue.clone());
         if self.may_read_by_acl(caller, &stream) || self.access().has_rights(caller, Operation::Read, queue) {
             return Some(Permit::node(stream));
         }
@@ -239,7 +239,7 @@ impl Queues {
         let mut last_revisions = BTreeMap::new();
         let mut entries = Vec::new();
         loop {
-            let page = self.cursors().streams().search_once(stream, span, pattern).await?;
+            let page = self.delivery().streams().search_once(stream, span, pattern).await?;
             for entry in &page.entries {
                 if lists_keys && self.is_replaced(stream, entry, page.seen.next, &mut last_revisions).await? {
                     continue;
@@ -282,7 +282,7 @@ impl Queues {
 
         let later = ReadRange::tail(RangeBound::Offset(offset + 1), 1);
         let later = ReadRange { to: RangeBound::Offset(end), backwards: true, ..later };
-        let found = self.cursors().streams().search(stream, later, &key).await?;
+        let found = self.delivery().streams().search(stream, later, &key).await?;
         let last = found.entries.first().map_or(offset, |last| last.position.offset);
         last_revisions.insert(key, last);
         Ok(offset < last)
@@ -302,7 +302,7 @@ impl Queues {
         let mut found = BTreeMap::new();
         while let Some(run) = wanted.pop() {
             let span = ReadRange::tail(RangeBound::START, PEEK_MAX).within(&run);
-            let page = in_time(Box::pin(self.cursors().streams().search_once(stream, span, subject::REST))).await?;
+            let page = in_time(Box::pin(self.delivery().streams().search_once(stream, span, subject::REST))).await?;
             for report in page.entries.iter().filter_map(|entry| EntryReport::of(stream.queue(), entry)) {
                 found.insert(report.offset, report);
             }

@@ -103,7 +103,11 @@ impl Queues {
             if self.committed_topics(&image).await.ok_or(NotTrimmed::GroupsUnknown)?.contains(&queue.topic) {
                 return Err(NotTrimmed::Shared("a consumer group has committed offsets on the queue's topic"));
             }
-            match self.cursors().consumers().cursors_of(&Permit::node(StreamHandle::of_queue(Arc::clone(queue)))).await
+            match self
+                .delivery()
+                .consumers()
+                .cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue))))
+                .await
             {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
                 Ok(_) | Err(StreamError::Level(_)) => {}

@@ -39,7 +39,7 @@ impl Queues {
     /// Drops the ready messages of a queue.
     pub async fn purge_and_report(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<QueueChange, ConsumeError> {
         require_cursor(queue)?;
-        let queues = self.cursors().queues();
+        let queues = self.delivery().queues();
         let before = queues.counts(queue).await?;
         let changed = queues.purge(queue).await?;
         Ok(QueueChange { before, after: queues.counts(queue).await?, changed })
@@ -57,7 +57,7 @@ impl Queues {
     /// Moves the cursor: earlier messages count as settled, and later ones are delivered again.
     pub async fn seek(&self, queue: &Permit<Read, Arc<Queue>>, to: SeekTo) -> Result<QueueChange, NotSought> {
         require_cursor(queue)?;
-        let queues = self.cursors().queues();
+        let queues = self.delivery().queues();
         // Asking for the counts waits until the queue has a leader.
         let before = queues.counts(queue).await?;
         // The leader would move an offset that lies past the end to the end. Other positions cannot lie there.

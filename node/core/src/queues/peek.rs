@@ -65,7 +65,7 @@ impl Queues {
             return self.peek_stream(queue, ReadRange::tail(RangeBound::Offset(from), count), with_body).await;
         }
         let request = Request::Peek { from, count: count as u32 };
-        let (peeked, parts) = match self.cursors().queues().ask_queue(queue, request, &[]).await? {
+        let (peeked, parts) = match self.delivery().queues().ask_queue(queue, request, &[]).await? {
             (Response::Peeked(peeked), parts) => (peeked, parts),
             (other, _) => return Err(ConsumeError::unexpected(&other)),
         };
@@ -93,7 +93,7 @@ impl Queues {
         span: ReadRange,
         with_body: bool,
     ) -> Result<Vec<MessageReport>, ConsumeError> {
-        let page = self.cursors().streams().look(queue, span).await?;
+        let page = self.delivery().streams().read_confirmed(queue, span).await?;
 
         let mut unpacker = Unpacker::default();
         let mut reports = Vec::new();

@@ -87,7 +87,7 @@ impl Queues {
         max_rate: Option<u32>,
     ) -> Result<Redriven, ConsumeError> {
         require_cursor(from)?;
-        let before = self.cursors().queues().counts(from).await?;
+        let before = self.delivery().queues().counts(from).await?;
         let mut redrive =
             Redrive { queues: self, caller, from, to: to.map(|to| &**to), moved: 0, stayed: BTreeMap::new() };
         let wanted = limit.min(before.ready);
@@ -109,7 +109,7 @@ impl Queues {
         let all = |counts: QueueCounts| counts.ready + counts.unacked;
         let until = Instant::now() + SETTLE_TIME;
         loop {
-            let now = self.cursors().queues().counts(queue).await?;
+            let now = self.delivery().queues().counts(queue).await?;
             let is_settled = all(now) + moved <= all(before) && now.unacked <= before.unacked;
             if is_settled || Instant::now() >= until {
                 return Ok(now);
@@ -125,7 +125,7 @@ impl Redrive<'_> {
         let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
         let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
         let (events, mut inbox) = mpsc::channel(1);
-        let subscription = self.queues.cursors().queues().consume(self.from, spec, events).await?;
+        let subscription = self.queues.delivery().queues().consume(self.from, spec, events).await?;
         let until = Instant::now() + REDRIVE_TIME;
         let mut seen = 0;
         while seen < wanted && self.stayed.values().sum::<u64>() < HELD_MAX {
@@ -167,7 +167,7 @@ impl Redrive<'_> {
     /// Publishes a message to its target.
     fn send(&self, record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
         let publishing =
-            self.prepare(record).map(|(target, message)| self.queues.cursors().queues().publish_to(target, message));
+            self.prepare(record).map(|(target, message)| self.queues.delivery().queues().publish_to(target, message));
         async move { Ok(publishing?.await?) }
     }
 

@@ -162,7 +162,7 @@ impl Queues {
         // A reply belongs to no queue, so the receiver ignores the group.
         let request = Request::Reply(to.secret);
         let send = move || {
-            queues.cursors().send_request(
+            queues.delivery().send_request(
                 to.node,
                 GroupId::CONTROLLER,
                 request.clone(),

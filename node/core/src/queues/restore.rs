@@ -127,8 +127,8 @@ impl Queues {
     }
 
     async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
-        let stream = Permit::node(StreamHandle::of_queue(queue.clone()));
-        match self.cursors().streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
+        let stream = Permit::node(StreamHandle::from_queue(queue.clone()));
+        match self.delivery().streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
             // A client was first.
             Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
             begun => Ok(begun?),
@@ -138,8 +138,8 @@ impl Queues {
     /// `step` is an encoded [`LoadStep`]. The id keeps a late step away from another stream of the same name.
     pub async fn continue_restore(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
         let queue = self.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
-        let stream = self.access().authorize(caller, Write, StreamHandle::of_queue(queue))?;
-        Ok(self.cursors().streams().load(&stream, step).await?)
+        let stream = self.access().authorize(caller, Write, StreamHandle::from_queue(queue))?;
+        Ok(self.delivery().streams().load(&stream, step).await?)
     }
 }
 

@@ -60,7 +60,7 @@ impl Queues {
     /// The stream of a key, in this node's image.
     pub fn stream(&self, key: &str) -> Result<Option<StreamHandle>, KeyError> {
         if let Some(queue) = self.queue(DEFAULT_VHOST, key) {
-            return Ok(Some(StreamHandle::of_queue(queue)));
+            return Ok(Some(StreamHandle::from_queue(queue)));
         }
         let image = self.image();
         let Some(topic) = image.topic(key) else { return Ok(None) };
@@ -94,7 +94,7 @@ impl Queues {
     pub async fn delete_stream(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
         self.access().throttle_of(caller).mutate().await;
         self.learn_seal(stream.queue()).await?;
-        self.cursors().streams().check_kind(stream, LogOperation::RedisDelete)?;
+        self.delivery().streams().check_kind(stream, LogOperation::RedisDelete)?;
         Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
 }

@@ -40,7 +40,7 @@ impl Queues {
     /// The log in this node's image, which may lag: `None` means no strings only after `check_image_anew`.
     /// A restore replaces an empty log, whose handles then get [`StreamError::Deleted`].
     pub fn strings_log(&self) -> Option<StreamHandle> {
-        self.image.borrow().strings().cloned().map(StreamHandle::of_queue)
+        self.image.borrow().strings().cloned().map(StreamHandle::from_queue)
     }
 
     /// Makes the log if it is missing. The caller has checked the right to write a key.

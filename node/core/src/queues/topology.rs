@@ -157,7 +157,7 @@ impl Queues {
         if is_new || !(wants_counts || self.is_deleted_when_unused(&queue)) {
             return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
         }
-        let counts = match self.cursors().queues().renew_queue(&queue).await {
+        let counts = match self.delivery().queues().renew_queue(&queue).await {
             Err(ConsumeError::NotFound) if planted::is(Bug::ExpiredQueueDeclared) => Ok(QueueCounts::default()),
             Err(ConsumeError::NotFound) => return Ok(None),
             Err(_) if !self.is_deleted_when_unused(&queue) => Ok(QueueCounts::default()),

@@ -61,7 +61,7 @@ pub enum Request {
         /// In the order of delivery.
         items: Vec<Item>,
     },
-    /// Leader to gateway: sync your consumers, if you have any. `cursors::answers` reads and writes the response.
+    /// Leader to gateway: sync your consumers, if you have any. `delivery::queue::responses` encodes the response.
     ReportConsumers,
     /// Puts the part into the mailbox with this secret. Without a part it only checks that the mailbox exists.
     Reply(u128),
@@ -169,7 +169,7 @@ pub enum Unpublished {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerRefused {
-    /// Stands for both reasons of `cursors::answers::NotAdmitted`.
+    /// Stands for both reasons of `delivery::queue::responses::NotAdmitted`.
     Exclusive,
 }
 

@@ -210,21 +210,21 @@ pub enum CursorCall {
     },
     /// As `Take`, for a consumer that waits in the cursor's line if it gets too little. From storage level 5 on, as are
     /// the next three.
-    TakeInLine {
+    TakeOrWait {
         take: TakeRequest,
         token: u64,
-        ticket: Ticket,
+        waiter_id: WaiterId,
     },
-    PullInLine {
+    PullOrWait {
         pull: Pull,
         token: u64,
-        ticket: Ticket,
+        waiter_id: WaiterId,
     },
     /// Keeps or adds these places, each with the count of messages that it wants. Answered within a short time with the
     /// gateway's places that have a turn, and at once if the line has no place of the gateway.
-    AwaitTurns {
+    AwaitWakeUps {
         gateway: u64,
-        places: Vec<(Ticket, usize)>,
+        waiters: Vec<(WaiterId, usize)>,
     },
     Leave {
         gateway: u64,
@@ -253,7 +253,7 @@ pub enum CursorCall {
 
 /// Names a place in the line of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ticket {
+pub struct WaiterId {
     /// Drawn at each start of a node.
     pub gateway: u64,
     pub number: u64,
@@ -372,7 +372,7 @@ pub struct ByteLimit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leased {
     /// One for each record of the page.
-    pub deliveries: Vec<Delivery>,
+    pub deliveries: Vec<DeliveryNumbers>,
     /// The messages that are left unread. With a filter it is an upper bound, and 0 exactly if none matches.
     pub unread: u64,
     /// The offsets of the messages that have died, because they were due after their last delivery.
@@ -380,7 +380,7 @@ pub struct Leased {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Delivery {
+pub struct DeliveryNumbers {
     /// Which delivery of its message this is, and which of its cursor; both from 1 on.
     pub count: u64,
     pub sequence: u64,
@@ -430,7 +430,7 @@ pub enum Outcome {
     Pulled(Packed, Leased),
     Subjects(Report<SubjectCounts>),
     /// The numbers of places.
-    Turns(Vec<u64>),
+    WakeUps(Vec<u64>),
     News(ReadersNews),
     /// `None` if the record is gone.
     Lifetime(Report<Option<Lifetime>>),
@@ -535,16 +535,16 @@ impl CursorCall {
             Self::Configure(_) | Self::Revive(_) | Self::Close { .. } | Self::GiveBack(_) => false,
             Self::Pull { .. } | Self::Settle(_) | Self::Skip(_) | Self::SetRules { .. } => false,
             Self::SettleGeneration { .. } => false,
-            Self::TakeInLine { .. } => true,
+            Self::TakeOrWait { .. } => true,
             Self::AcceptAndDelete(..) | Self::ClaimIdle { .. } => true,
-            Self::PullInLine { .. } | Self::AwaitTurns { .. } | Self::Leave { .. } => false,
+            Self::PullOrWait { .. } | Self::AwaitWakeUps { .. } | Self::Leave { .. } => false,
             Self::Pause { .. } | Self::Replace { .. } => false,
         }
     }
 
-    pub(crate) fn ticket(&self) -> Option<Ticket> {
+    pub(crate) fn waiter_id(&self) -> Option<WaiterId> {
         match self {
-            Self::TakeInLine { ticket, .. } | Self::PullInLine { ticket, .. } => Some(*ticket),
+            Self::TakeOrWait { waiter_id, .. } | Self::PullOrWait { waiter_id, .. } => Some(*waiter_id),
             _ => None,
         }
     }
@@ -552,7 +552,7 @@ impl CursorCall {
     pub(crate) fn consumer(&self) -> Option<&String> {
         match self {
             Self::Take { take, .. } | Self::Pull { pull: Pull { take, .. }, .. } => Some(&take.consumer),
-            Self::TakeInLine { take, .. } | Self::PullInLine { pull: Pull { take, .. }, .. } => Some(&take.consumer),
+            Self::TakeOrWait { take, .. } | Self::PullOrWait { pull: Pull { take, .. }, .. } => Some(&take.consumer),
             Self::ClaimIdle { take, .. } => Some(&take.consumer),
             Self::Claim { claim, .. } => Some(&claim.consumer),
             Self::Pending(query) => query.consumer.as_ref(),

@@ -106,7 +106,7 @@ impl Scene {
     }
 
     async fn view(&self) -> Option<NamedCursorView> {
-        self.rooms.queues.cursors().consumers().describe_cursor(&Permit::node(self.cursor())).await.ok()
+        self.rooms.queues.delivery().consumers().describe_cursor(&Permit::node(self.cursor())).await.ok()
     }
 
     async fn offsets(&self) -> Vec<ShareOffset> {
@@ -298,7 +298,7 @@ async fn a_changed_config_reaches_the_next_request_and_an_idle_cursor() {
 #[tokio::test(start_paused = true)]
 async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
     let scene = Scene::new().await;
-    let consumers = scene.rooms.queues.cursors().consumers();
+    let consumers = scene.rooms.queues.delivery().consumers();
     scene.configure("share.auto.offset.reset", "earliest").await;
     scene.append(JOBS).await;
     consumers.open(&Permit::node(scene.cursor()), CursorStart::Offset(0)).await.unwrap();

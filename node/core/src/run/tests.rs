@@ -85,7 +85,7 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     let (events, mut received) = mpsc::channel(1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
     let subscription =
-        rooms.queues.cursors().queues().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
+        rooms.queues.delivery().queues().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
 
     let mut batch = BatchBuilder::new(Compression::None);
     batch.push(rooms.clock().wall_ms(), None, Some(b"job"));
@@ -187,7 +187,7 @@ async fn send_record(node: &Node, group: GroupId, batch: &Bytes, floor: Option<i
     let parts = vec![batch.clone(), storage::codec::encode(&Report(vec![floor]))];
     let sending = async {
         loop {
-            let answer = node.rooms().queues.cursors().send_request(NodeId(1), group, request.clone(), parts.clone());
+            let answer = node.rooms().queues.delivery().send_request(NodeId(1), group, request.clone(), parts.clone());
             match answer.await.unwrap().0 {
                 Response::Appended(mut outcomes) if outcomes[0] != Err(Unpublished::NotHere) => {
                     return outcomes.remove(0);
@@ -217,7 +217,7 @@ async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     send_record(&node, group, &trimmed, None).await.unwrap();
     let first_copy = send_record(&node, group, &kept, None).await.unwrap();
     let trim = TrimRequest { keep: TrimStrategy::Newest(1), as_of: None, block: 1, limit: None };
-    assert_eq!(node.rooms().queues.cursors().streams().trim(&Permit::node(stream), trim).await, Ok(1));
+    assert_eq!(node.rooms().queues.delivery().streams().trim(&Permit::node(stream), trim).await, Ok(1));
     node.stop().await;
 
     let node = start_on(disk).await;

@@ -60,7 +60,7 @@ impl Shares {
             let (group, topic, letters) = (cursor.name.as_str(), cursor.stream.name(), view.dead_pending);
             tracing::warn!(group, topic, letters, "deleting a share group's cursor that still has unsent dead letters");
         }
-        Ok(self.cursors().consumers().close_generation(&Permit::node(cursor), view.generation).await?)
+        Ok(self.delivery().consumers().close_generation(&Permit::node(cursor), view.generation).await?)
     }
 
     /// Empty once the topic is deleted.

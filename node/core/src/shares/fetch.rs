@@ -13,7 +13,7 @@ use super::session::{Holder, Member, ShareSession};
 use super::{PARTITION_TIMEOUT, ShareError};
 use crate::access::{Caller, Permit, Read};
 use crate::base::{Error, Leader, PartitionRef};
-use crate::delivery::{AcquireRequest, Acquired, Handover, LinePlace, NamedCursor, ReadWatermark, StreamError};
+use crate::delivery::{AcquireRequest, Acquired, Handover, NamedCursor, ReadWatermark, StreamError, Waiter};
 
 /// How often a waiting fetch tries a partition again for which it has no place in a line.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -79,7 +79,7 @@ struct Part {
     acknowledgements: Vec<Acknowledgement>,
     response: PartitionResponse,
     /// While the partition may be asked for records.
-    line: Option<(Permit<Read, NamedCursor>, LinePlace)>,
+    waiter: Option<(Permit<Read, NamedCursor>, Waiter)>,
     /// Of the records in the response.
     handover: Option<Handover>,
 }
@@ -111,8 +111,8 @@ impl ShareFetch<'_> {
         // The partitions commit side by side, each its acknowledgements and its acquisition in one entry.
         let (first, counts) = self.divide(limit);
         let bytes = limit.bytes / counts.iter().filter(|count| **count > 0).count().max(1);
-        let beginnings = self.parts.iter_mut().zip(&counts).enumerate().map(|(place, (part, &records))| {
-            part.begin(member, caller, AcquireLimit { records, bytes, ..limit }, place == first)
+        let beginnings = self.parts.iter_mut().zip(&counts).enumerate().map(|(index, (part, &records))| {
+            part.begin(member, caller, AcquireLimit { records, bytes, ..limit }, index == first)
         });
         join_all(Vec::from_iter(beginnings)).await;
 
@@ -121,7 +121,7 @@ impl ShareFetch<'_> {
         for (part, count) in self.parts.iter_mut().zip(counts) {
             if !has_records
                 && count < limit.records
-                && let Some((cursor, _)) = &part.line
+                && let Some((cursor, _)) = &part.waiter
             {
                 let cursor = cursor.clone();
                 part.exchange(member, &cursor, limit, true).await;
@@ -201,16 +201,16 @@ impl ShareFetch<'_> {
     /// Waits until another attempt may find records, or lack a right, or until the session ends. Cancel safe.
     pub async fn wait(&self) {
         let shares = &self.member.shares;
-        let mut turns = FuturesUnordered::new();
-        for (cursor, place) in self.parts.iter().filter_map(|part| part.line.as_ref()) {
-            turns.push(shares.cursors().wait_queues().wait_turn(cursor, place, ReadWatermark::default()));
+        let mut wake_ups = FuturesUnordered::new();
+        for (cursor, waiter) in self.parts.iter().filter_map(|part| part.waiter.as_ref()) {
+            wake_ups.push(shares.delivery().wait_queues().await_wake_up(cursor, waiter, ReadWatermark::default()));
         }
-        let retries = self.parts.iter().any(|part| part.is_fetched && part.line.is_none());
+        let retries = self.parts.iter().any(|part| part.is_fetched && part.waiter.is_none());
         tokio::select! {
             biased;
             _ended = self.member.ended.wait() => {}
             () = shares.access().changed_since(self.changes) => {}
-            Some(_turn) = turns.next() => {}
+            Some(_turn) = wake_ups.next() => {}
             () = sleep(RETRY_INTERVAL), if retries => {}
         }
     }
@@ -232,7 +232,7 @@ impl Part {
         let PartitionRequest { partition, acknowledgements, is_fetched } = request;
         let acknowledged = if acknowledgements.is_empty() { Ok(()) } else { Err(UNDECIDED) };
         let response = PartitionResponse { partition, acknowledged, acquired: Ok(Acquired::default()) };
-        Self { is_fetched, acknowledgements, response, line: None, handover: None }
+        Self { is_fetched, acknowledgements, response, waiter: None, handover: None }
     }
 
     fn give_back(&mut self, instead: Result<Acquired, ShareError>) {
@@ -263,9 +263,9 @@ impl Part {
         let Some(cursor) = self.permit(member, caller) else { return };
         self.give_back(Ok(Acquired::default()));
         if !self.is_fetched || member.ended.initialized() || !member.is_open(self.response.partition) {
-            self.line = None;
-        } else if self.line.is_none() {
-            self.line = Some((cursor.clone(), member.shares.cursors().wait_queues().line_place(&cursor, false)));
+            self.waiter = None;
+        } else if self.waiter.is_none() {
+            self.waiter = Some((cursor.clone(), member.shares.delivery().wait_queues().new_waiter(&cursor, false)));
         }
         self.exchange(member, &cursor, limit, at_least_one).await;
     }
@@ -277,7 +277,7 @@ impl Part {
         if !std::mem::take(&mut self.acknowledgements).is_empty() {
             self.response.acknowledged = Err(error.clone());
         }
-        self.line = None;
+        self.waiter = None;
         self.give_back(if self.is_fetched { Err(error) } else { Ok(Acquired::default()) });
     }
 
@@ -289,23 +289,23 @@ impl Part {
         limit: AcquireLimit,
         at_least_one: bool,
     ) {
-        let cursors = member.shares.cursors();
+        let delivery = member.shares.delivery();
         let acknowledgements = std::mem::take(&mut self.acknowledgements);
         let acknowledges = !acknowledgements.is_empty();
-        let handover = cursors.consumers().handover();
+        let handover = delivery.consumers().handover();
         let AcquireLimit { records: count, is_exact, bytes } = limit;
-        let place = self.line.as_ref().map(|(_, place)| place).filter(|_| count > 0);
+        let waiter = self.waiter.as_ref().map(|(_, waiter)| waiter).filter(|_| count > 0);
         let wanted =
-            place.map(|place| AcquireRequest { count, is_exact, bytes, at_least_one, place, handover: &handover });
+            waiter.map(|waiter| AcquireRequest { count, is_exact, bytes, at_least_one, waiter, handover: &handover });
         if !acknowledges && wanted.is_none() {
             return;
         }
 
         let committing =
-            cursors.share_groups().acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted);
+            delivery.share_groups().acknowledge_and_acquire(cursor, &member.consumer, acknowledgements, wanted);
         let outcome = timeout(PARTITION_TIMEOUT, committing).await;
         let Ok(outcome) = outcome else {
-            self.line = None;
+            self.waiter = None;
             return;
         };
         if acknowledges {
@@ -319,7 +319,7 @@ impl Part {
             }
             // The next attempt finds out whether the leader has changed, or the cursor must be opened again.
             Err(error) => {
-                self.line = None;
+                self.waiter = None;
                 match error {
                     StreamError::Refused(StreamRefusal::NoCursor | StreamRefusal::Exists) => {
                         member.note_closed(self.response.partition, Duration::ZERO);

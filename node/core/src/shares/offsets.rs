@@ -60,7 +60,7 @@ impl Shares {
         let Some(state) = state.filter(|state| state.topic(partition.topic).is_some()) else { return Ok(None) };
         in_time(async {
             // The end is read first, so a cursor that has nothing left is at least there.
-            let end = self.cursors().streams().describe(&Permit::node(cursor.stream.clone())).await?.next;
+            let end = self.delivery().streams().describe(&Permit::node(cursor.stream.clone())).await?.next;
             let view = self.view(&cursor).await?.filter(|view| view.rules.group_index() == Some(state.index));
             Ok(view.map(|view| ShareOffset {
                 start: view.oldest.unwrap_or(end.max(view.leases.delivered.next)),

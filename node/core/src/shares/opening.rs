@@ -92,8 +92,8 @@ impl Shares {
         });
         let rules = rules_of(&self.image(), &cursor.name, index);
         match known {
-            Some(known) => Ok(self.cursors().share_groups().replace(cursor, known.generation, from, rules).await?),
-            None => Ok(self.cursors().consumers().open_with(cursor, from, rules, None).await?),
+            Some(known) => Ok(self.delivery().share_groups().replace(cursor, known.generation, from, rules).await?),
+            None => Ok(self.delivery().consumers().open_with(cursor, from, rules, None).await?),
         }
     }
 
@@ -135,7 +135,7 @@ impl Shares {
             && self.confirm_configs().await
             && let Some((generation, rules)) = newer_rules()
         {
-            self.cursors().consumers().replace_rules(cursor, generation, rules).await?;
+            self.delivery().consumers().replace_rules(cursor, generation, rules).await?;
         }
         Ok(())
     }

@@ -146,7 +146,7 @@ impl Member {
     /// Kafka's clients fail on most errors of a fetch, so only operators learn why it gets nothing.
     pub(super) fn note_stall(&self, cursor: &NamedCursor, error: &ShareError) {
         if *error == ShareError::NameTaken {
-            self.shares.cursors().share_groups().note_name_taken(cursor);
+            self.shares.delivery().share_groups().note_name_taken(cursor);
         }
         if let Some(fetches) = self.shares.0.stalls.count(&self.group) {
             let topic = cursor.stream.name();
@@ -166,11 +166,11 @@ impl Drop for Holder {
         let is_late = late_from.lock().is_some_and(|from| Instant::now() >= from);
         let is_own_fault = is_late || ended.get() == Some(&SessionEnd::Node);
         let partitions: Vec<PartitionRef> = cursors.lock().keys().copied().collect();
-        let share_groups = shares.cursors().share_groups();
+        let share_groups = shares.delivery().share_groups();
         for cursor in partitions.into_iter().filter_map(|partition| shares.cursor_in(group, partition).ok()) {
             let cursor = Permit::node(cursor);
             if is_own_fault {
-                share_groups.give_back_held(&cursor, consumer);
+                share_groups.release_held(&cursor, consumer);
             }
             drop(share_groups.dismiss(&cursor, consumer));
         }

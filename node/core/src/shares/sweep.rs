@@ -60,7 +60,7 @@ impl Shares {
             return;
         }
         let shares = self.clone();
-        self.cursors().work("share groups", async move {
+        self.delivery().work("share groups", async move {
             let groups = cursors.iter().enumerate();
             let groups = groups.map(|(place, (group, cursors))| shares.sweep_group(place, group, cursors, is_full));
             let deletions = deletions.iter().map(|(group, state)| shares.finish_deletion(group, state));
@@ -119,7 +119,7 @@ impl Shares {
                     "removing a cursor that no longer belongs to a share group"
                 );
                 let cursor = Permit::node(led.cursor.clone());
-                let _or_in_the_next = self.cursors().consumers().close_generation(&cursor, led.generation).await;
+                let _or_in_the_next = self.delivery().consumers().close_generation(&cursor, led.generation).await;
             }
         }
     }

@@ -10,7 +10,7 @@ impl Subjects {
     /// Announces what the leaders on this node do without a client's request. Only a node that serves subjects may run
     /// this, since no other learns of subscribers. Never returns.
     pub async fn keep_advising(&self) {
-        let mut advisories = self.cursors().listen_for_advisories();
+        let mut advisories = self.delivery().listen_for_advisories();
         while let Some(advisory) = advisories.recv().await {
             let session = self.session_of(Caller::owner(), &advisory.cursor.stream.queue().vhost);
             session.advise(advisory).await;
@@ -24,7 +24,7 @@ impl SubjectSession {
     pub async fn advise(&self, advisory: Advisory) {
         let Advisory { cursor, event } = advisory;
         let (word, kind) = match event {
-            ConsumerEvent::Spent { .. } => ("MAX_DELIVERIES", "max_deliver"),
+            ConsumerEvent::Exhausted { .. } => ("MAX_DELIVERIES", "max_deliver"),
             ConsumerEvent::Terminated(_) => ("MSG_TERMINATED", "terminated"),
             ConsumerEvent::Pause { .. } => ("PAUSE", "consumer_pause"),
         };
@@ -49,7 +49,7 @@ impl SubjectSession {
 /// For each message that announces the event, the fields of its own kind.
 fn bodies(event: ConsumerEvent, now_ms: i64) -> Vec<Value> {
     match event {
-        ConsumerEvent::Spent { offsets, delivery_limit } => {
+        ConsumerEvent::Exhausted { offsets, delivery_limit } => {
             offsets.iter().map(|offset| json!({"stream_seq": offset + 1, "deliveries": delivery_limit})).collect()
         }
         ConsumerEvent::Terminated(all) => all.into_iter().map(terminated).collect(),

@@ -80,7 +80,7 @@ impl SubjectSession {
             Operation::Describe => self.stream_for(Describe, stream).await?.cursor(name),
             _ => self.stream_for(Read, stream).await?.cursor(name),
         };
-        let view = self.subjects.cursors().consumers().describe_cursor(&Permit::node(cursor.clone())).await;
+        let view = self.subjects.delivery().consumers().describe_cursor(&Permit::node(cursor.clone())).await;
         let ephemeral = match &view {
             Ok(view) => Ephemeral::of(&view.rules),
             // A client must learn that its reader has expired, so that it makes another.
@@ -108,7 +108,7 @@ impl SubjectSession {
     pub async fn pause(&self, stream: &str, name: &str, until_ms: Option<i64>) -> Result<(), StreamFailure> {
         let cursor = self.stream_for(Read, stream).await?.cursor(name);
         let permit = self.authorize_consumer(Read, &cursor, None)?;
-        let consumers = self.subjects.cursors().consumers();
+        let consumers = self.subjects.delivery().consumers();
         let view = consumers.describe_cursor(&Permit::node(cursor.clone())).await?;
         let leases = view.rules.consumer_leases().filter(|leases| !leases.is_unfinished());
         let before_ms = leases.ok_or(StreamError::Refused(StreamRefusal::NoCursor))?.paused_until_ms;
@@ -136,7 +136,7 @@ impl SubjectSession {
             }
         }
         let permit = self.access().authorize(&self.caller, Read, cursor)?;
-        self.subjects.cursors().consumers().settle_leases(&permit, receipts).await?;
+        self.subjects.delivery().consumers().settle_leases(&permit, receipts).await?;
         Ok(Some(permit.into_inner()))
     }
 }

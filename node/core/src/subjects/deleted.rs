@@ -18,7 +18,7 @@ impl SubjectSession {
         count: usize,
     ) -> Result<Vec<i64>, StreamError> {
         let _one_of_few = self.subjects.0.searches.acquire().await;
-        let streams = self.subjects.cursors().streams();
+        let streams = self.subjects.delivery().streams();
         let stream = Permit::node(StreamHandle::clone(stream));
         let mut deleted = Vec::new();
         let mut spans = vec![within];

@@ -85,7 +85,7 @@ impl Subjects {
     /// Runs a link to each other node once any takes subscribers, and enters the cursors that push. Never returns.
     pub async fn keep_links(self) {
         let mut images = self.image_watch();
-        let mut offers = self.cursors().offers();
+        let mut offers = self.delivery().offers();
         let mut offered = Offers::new();
         let mut running = FuturesUnordered::new();
         loop {

@@ -44,7 +44,7 @@ impl SubjectSession {
         stream: &Permit<Delete, StreamHandle>,
         purge: PurgeRequest,
     ) -> Result<u64, StreamError> {
-        let streams = self.subjects.cursors().streams();
+        let streams = self.subjects.delivery().streams();
         // The end is fixed first, so that a call which is repeated takes no newer message.
         let end = streams
             .describe(&Permit::node(StreamHandle::clone(stream)))
@@ -84,7 +84,7 @@ impl SubjectSession {
             confirmed: true,
             ..ReadRange::tail(RangeBound::Offset(offset), 1)
         };
-        let streams = self.subjects.cursors().streams();
+        let streams = self.subjects.delivery().streams();
         let page = streams.read(&Permit::node(StreamHandle::clone(stream)), span).await?;
         let Some(entry) = page.entries.first() else { return Ok(false) };
         streams.erase(stream, vec![entry.position]).await?;
@@ -103,7 +103,7 @@ impl SubjectSession {
         let mut bytes = 0;
         let mut left = 0..end;
         while !left.is_empty() {
-            let counts = self.subjects.cursors().streams().count_subjects(stream, patterns, left).await?;
+            let counts = self.subjects.delivery().streams().count_subjects(stream, patterns, left).await?;
             left = counts.rest;
             for (name, found) in counts.subjects {
                 if !all.contains_key(&name) {
@@ -128,7 +128,7 @@ impl SubjectSession {
         pattern: &str,
     ) -> Result<Option<Vec<StreamEntry>>, StreamError> {
         let span = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, PAGE) }.within(left);
-        let page = self.subjects.cursors().streams().search(stream, span, pattern).await?;
+        let page = self.subjects.delivery().streams().search(stream, span, pattern).await?;
         *left = page.rest;
         Ok(Some(page.entries).filter(|entries| !entries.is_empty()))
     }

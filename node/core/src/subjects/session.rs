@@ -21,7 +21,7 @@ use super::route::{Envelope, Route};
 use super::table::{Audience, Local};
 use super::{Receiver, RouteResult, SESSION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX, Subjects, TEXT_WEIGHT, WORD_BYTES};
 use crate::access::{Access, Action, Caller, Forbidden, Guarded, Permit, Read, Write, beyond_grant, on_topic_of};
-use crate::delivery::{self as cursors, PublishOptions, StreamHandle};
+use crate::delivery::{self, PublishOptions, StreamHandle};
 use crate::message::{Content, tabulate};
 use crate::rpc::subjects::{Interest, Role};
 
@@ -325,7 +325,7 @@ impl SubjectSession {
         let listening = queues.iter().enumerate().find_map(|(place, queue)| {
             let rules = self.subjects.image.borrow().subject_stream(queue)?.clone();
             let listens = rules.subjects.iter().any(|pattern| subject::matches(pattern, message.subject));
-            listens.then(|| (place, BoundStream { stream: StreamHandle::of_queue(queue.clone()), rules }))
+            listens.then(|| (place, BoundStream { stream: StreamHandle::from_queue(queue.clone()), rules }))
         });
         if let Some((place, _)) = &listening {
             queues.remove(*place);
@@ -354,12 +354,12 @@ impl SubjectSession {
         };
 
         let batch = content.to_batch(self.subjects.clock().stamp_ms()).ok()?;
-        let copy = cursors::Message { batch, options: PublishOptions::default(), unconfirmed: true };
+        let copy = delivery::Message { batch, options: PublishOptions::default(), unconfirmed: true };
         Some(
             join_all(
                 queues
                     .into_iter()
-                    .map(|queue| self.subjects.cursors().queues().publish_to(Permit::node(queue), copy.clone())),
+                    .map(|queue| self.subjects.delivery().queues().publish_to(Permit::node(queue), copy.clone())),
             )
             .map(drop)
             .boxed(),

@@ -117,7 +117,7 @@ impl SubjectSession {
         condition: Condition,
     ) -> Outcome {
         let pattern = storing.of_subject.as_deref().unwrap_or(message.subject);
-        let streams = self.subjects.cursors().streams();
+        let streams = self.subjects.delivery().streams();
         for _ in 0..CHECKS_MAX {
             let one_of_few = self.subjects.0.searches.acquire().await;
             let checked = streams.describe(&Permit::node(StreamHandle::clone(stream))).await?.next;
@@ -177,7 +177,7 @@ impl SubjectSession {
             once: once.as_ref().map(|words| &words[..]),
         };
         let has_id = id.is_some();
-        let appended = self.subjects.cursors().streams().append(stream, &entry)?.map(move |appended| match appended {
+        let appended = self.subjects.delivery().streams().append(stream, &entry)?.map(move |appended| match appended {
             Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
             Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(offset))))) => {
                 Ok(Stored { offset, is_duplicate: has_id })

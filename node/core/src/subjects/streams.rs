@@ -48,7 +48,7 @@ impl Subjects {
             DEFAULT_VHOST => {
                 self.queues().stream(name).ok().flatten().filter(|stream| stream.queue().vhost == DEFAULT_VHOST)
             }
-            _ => self.queues().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::of_queue),
+            _ => self.queues().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::from_queue),
         }
     }
 
@@ -108,7 +108,7 @@ impl SubjectSession {
         let image = self.subjects.image();
         let seen = image.subject_streams(&self.vhost).filter_map(|(queue, rules)| {
             Some((
-                self.access().authorize_quietly(&self.caller, Describe, StreamHandle::of_queue(queue.clone()))?,
+                self.access().authorize_quietly(&self.caller, Describe, StreamHandle::from_queue(queue.clone()))?,
                 rules.clone(),
             ))
         });
@@ -125,7 +125,7 @@ impl SubjectSession {
         rules.check_patterns().map_err(StreamFailure::Invalid)?;
         let version = known.map_or(0, |known| known.rules.limits.version) + 1;
         rules.limits.version = version;
-        let streams = self.subjects.cursors().streams();
+        let streams = self.subjects.delivery().streams();
         if let Some(known) = known.filter(|known| rules.limits.is_indexed && !known.rules.limits.is_indexed)
             && streams.describe(&Permit::node(known.stream.clone())).await?.length > 0
         {

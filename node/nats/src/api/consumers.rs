@@ -97,7 +97,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let again = (config.filter() != known.config.filter()).then(|| undelivered_from(&view));
     let releases = releases_for(client, &seen, &known.config, &config).await?;
     let rules = rules(client, &cursor, &known.with(config), view.rules)?;
-    let consumers = client.cursors().consumers();
+    let consumers = client.delivery().consumers();
     consumers.replace_rules(&cursor, view.generation, rules).await?;
     if !releases.is_empty() {
         consumers.settle_leases(&cursor, &releases).await?;
@@ -158,7 +158,7 @@ async fn finished_view(
     cursor: &Permit<Describe, NamedCursor>,
 ) -> std::result::Result<NamedCursorView, StreamError> {
     loop {
-        let view = client.cursors().consumers().describe_cursor(cursor).await?;
+        let view = client.delivery().consumers().describe_cursor(cursor).await?;
         if !view.rules.leases.as_deref().is_some_and(Leases::is_unfinished) {
             return Ok(view);
         }
@@ -187,7 +187,7 @@ async fn releases_for(
         return Ok(Vec::new());
     }
     let all = PendingQuery { from: Id::ZERO, to: Id::MAX, consumer: None, min_idle_ms: 0, count: usize::MAX };
-    let pending = client.cursors().consumers().pending(cursor, all).await?;
+    let pending = client.delivery().consumers().pending(cursor, all).await?;
 
     let limit = json::limit(config.acks.max_deliver).unwrap_or(u64::MAX);
     let verdict = LeaseVerdict::Release { delay_ms: 0 };
@@ -201,7 +201,7 @@ fn is_reader(client: &Client, cursor: &NamedCursor, new: &Consumer, stream: &str
         && new.paused_until_ms.is_none()
         && stream.retention == Retention::Limits
         && client.session.listening(&cursor.stream).is_ok()
-        && client.cursors().readers().allows_readers()
+        && client.delivery().readers().allows_readers()
 }
 
 /// Where a new filter begins, since the leader has read ahead by the old one. Order and redrive leave unread messages
@@ -225,7 +225,7 @@ async fn check_among_others(
     }
 
     let views = client
-        .cursors()
+        .delivery()
         .consumers()
         .cursors_of(&client.session.stream_for(Describe, cursor.stream.name()).await?)
         .await?;
@@ -244,7 +244,7 @@ fn rules(client: &Client, cursor: &NamedCursor, consumer: &Consumer, before: Rul
         return Ok(rules);
     }
     let permit = client.session.access().authorize(&client.session.caller, AlterConfigs, cursor.clone())?;
-    Ok(client.cursors().consumers().with_changes(&client.session.caller, &permit, rules, &changes)?)
+    Ok(client.delivery().consumers().with_changes(&client.session.caller, &permit, rules, &changes)?)
 }
 
 async fn open(
@@ -269,7 +269,7 @@ async fn open(
     let from = CursorStart::Offset(offsets[0]);
     let between: Vec<(i64, i64)> =
         offsets.windows(2).map(|pair| (pair[0] + 1, pair[1])).filter(|(from, to)| from < to).collect();
-    let consumers = client.cursors().consumers();
+    let consumers = client.delivery().consumers();
     if between.is_empty() {
         return Ok(consumers.open_with(cursor, from, rules, consumers_max).await?);
     }
@@ -291,14 +291,14 @@ async fn open_reader(
     of_stream: &stream::Config,
     rules: Rules,
 ) -> Result<()> {
-    let readers = client.cursors().readers();
+    let readers = client.delivery().readers();
     if !skips_between(config, of_stream) {
         let from = first_offsets(client, cursor, config, of_stream).await?[0];
         return Ok(readers.open_reader(cursor, from, 0, rules).await?);
     }
     let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
     let at_end = ReadRange { confirmed: true, ..ReadRange::tail(RangeBound::END, 0) };
-    let end = client.cursors().streams().read(&stream, at_end).await?.rest.start;
+    let end = client.delivery().streams().read(&stream, at_end).await?.rest.start;
     Ok(readers.open_reader(cursor, 0, end, rules).await?)
 }
 
@@ -318,7 +318,7 @@ async fn first_offsets(
     of_stream: &stream::Config,
 ) -> Result<Vec<i64>> {
     let stream = client.session.stream_for(Read, cursor.stream.name()).await?;
-    let streams = client.cursors().streams();
+    let streams = client.delivery().streams();
     let offset_of = async |mark| {
         Result::Ok(streams.read(&stream, ReadRange { confirmed: true, ..ReadRange::tail(mark, 0) }).await?.rest.start)
     };
@@ -380,7 +380,7 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Re
         "ack_floor": place(if floor.sequence == 0 { Delivered::default() } else { floor }),
         "num_ack_pending": if has_acks { view.pending - view.pending_without_record } else { 0 },
         "num_redelivered": view.leases.redelivered, "num_pending": view.unread,
-        "num_waiting": if config.push.deliver_subject.is_empty() { client.cursors().waiting_for(cursor) } else { 0 },
+        "num_waiting": if config.push.deliver_subject.is_empty() { client.delivery().waiting_for(cursor) } else { 0 },
     });
 
     let paused_until_ms = view.rules.leases.as_ref().and_then(|leases| leases.paused_until_ms);
@@ -405,7 +405,7 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
     if !Consumer::of(&view)?.config.durable_name.is_empty() {
         client.audit(format_args!("deletion of consumer {name} of stream {stream}"));
     }
-    client.cursors().consumers().close_generation(&cursor, view.generation).await?;
+    client.delivery().consumers().close_generation(&cursor, view.generation).await?;
     client.consumers.lock().remove(&(stream.to_owned(), name.to_owned()));
 
     // Requests run side by side, and the cursor cannot tell a second deletion from a repeated attempt of the first.
@@ -420,7 +420,7 @@ pub async fn delete(client: &Client, stream: &str, name: &str) -> Result<Value> 
 async fn all(client: &Client, stream: &str) -> Result<Vec<(NamedCursor, NamedCursorView)>> {
     let stream = client.session.stream_for(Describe, stream).await?;
     let named = client
-        .cursors()
+        .delivery()
         .consumers()
         .cursors_of(&stream)
         .await?

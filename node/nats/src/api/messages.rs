@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use model::stream::UnmetCondition;
 use model::subject;
 use node_core::access::{Delete, Describe, Permit, Rate, Read};
-use node_core::delivery::{self as cursors, RangeBound, ReadRange, StreamEntry};
+use node_core::delivery::{self, RangeBound, ReadRange, StreamEntry};
 use node_core::subjects::{PurgeRequest, Recipients, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -65,10 +65,14 @@ impl Request {
     }
 }
 
-async fn find(client: &Client, stream: &Permit<Read, cursors::StreamHandle>, request: &Request) -> Result<StreamEntry> {
+async fn find(
+    client: &Client,
+    stream: &Permit<Read, delivery::StreamHandle>,
+    request: &Request,
+) -> Result<StreamEntry> {
     let (span, pattern) = request.span()?;
     client
-        .cursors()
+        .delivery()
         .streams()
         .search(stream, span, pattern)
         .await?
@@ -146,7 +150,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     client.answer_only(Recipients::ReadersOf(name), inbox, &headers, payload);
 }
 
-fn refuses_direct(client: &Client, stream: &cursors::StreamHandle) -> bool {
+fn refuses_direct(client: &Client, stream: &delivery::StreamHandle) -> bool {
     let Ok(listening) = client.session.listening(stream) else { return false };
     let known = client.stream_of(&listening);
     known.has_declined_direct && !known.config.allow_direct
@@ -162,7 +166,7 @@ pub async fn delete(client: &Client, name: &str, request: &[u8]) -> Result<Value
         return Ok(json!({"success": true}));
     }
 
-    let view = client.cursors().streams().describe(&client.session.stream_for(Describe, name).await?).await?;
+    let view = client.delivery().streams().describe(&client.session.stream_for(Describe, name).await?).await?;
     if (view.start..view.next).contains(&offset) {
         return Err(Failure::new(400, 10043, format!("sequence {} not found", offset + 1)));
     }
@@ -188,7 +192,7 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
     Ok(json!({"success": true, "purged": client.session.purge(&stream, purge).await?}))
 }
 
-fn config_unless_sealed(client: &Client, stream: &cursors::StreamHandle) -> Result<Config> {
+fn config_unless_sealed(client: &Client, stream: &delivery::StreamHandle) -> Result<Config> {
     let config = StreamConfig::of(&client.session.listening(stream)?).config;
     if config.sealed { Err(UnmetCondition::Sealed.into()) } else { Ok(config) }
 }

@@ -7,7 +7,7 @@ use model::controller::topology::SubjectStream;
 use model::level::Level;
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
-use node_core::delivery as cursors;
+use node_core::delivery;
 use node_core::subjects::{BoundStream, StreamFailure};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -142,12 +142,12 @@ pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> 
     Ok(answer)
 }
 
-async fn describe(client: &Client, stream: &Permit<Describe, cursors::StreamHandle>) -> Result<Value> {
+async fn describe(client: &Client, stream: &Permit<Describe, delivery::StreamHandle>) -> Result<Value> {
     let known = client
         .session
         .listening(stream)
         .map_or_else(|_| StreamConfig::foreign(&client.session.name_of(stream)), |it| StreamConfig::of(&it));
-    let usage = client.cursors().streams().usage(stream).await?;
+    let usage = client.delivery().streams().usage(stream).await?;
     let view = usage.view;
 
     let mut state = json!({
@@ -170,7 +170,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, cursors::StreamHand
 }
 
 /// The streams that a list asks for. A search by subject must not miss a stream that another node has just made.
-async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, cursors::StreamHandle>> {
+async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, delivery::StreamHandle>> {
     let is_asked = |rules: &Arc<SubjectStream>| {
         listing.subject.is_empty() || rules.subjects.iter().any(|pattern| subject::overlap(pattern, &listing.subject))
     };
@@ -207,7 +207,7 @@ pub async fn account(client: &Client) -> Result<Value> {
     let streams = client.session.all_listening();
     let count = streams.len();
     let asked = streams.into_iter().take(DESCRIPTIONS_MAX).map(|(stream, _)| stream);
-    let usages = stream::iter(asked).map(|stream| async move { client.cursors().streams().usage(&stream).await.ok() });
+    let usages = stream::iter(asked).map(|stream| async move { client.delivery().streams().usage(&stream).await.ok() });
     let usages: Vec<_> = usages.buffer_unordered(AT_ONCE).collect().await;
 
     let limits = [

@@ -19,7 +19,7 @@ use crate::words::{self, Words};
 /// How often a command that makes its key looks for it. The key may expire, or be deleted, again and again.
 pub(super) const LOOKUPS_MAX: usize = 16;
 /// How long the deletion of a stream may take to reach this node's image.
-const METADATA_LAG_MAX: Duration = Duration::from_secs(1);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most blocks that a trim with `~` and without LIMIT takes.
 const BLOCKS_MAX: u64 = 100;
 
@@ -136,7 +136,7 @@ impl<'a> Add<'a> {
         earlier: &mut EarlierAdds,
     ) -> Result<BoxFuture<'c, Result<Reply>>> {
         let policy = self.trimming.policy.unwrap_or_default();
-        let streams = client.cursors().streams();
+        let streams = client.delivery().streams();
         let trim = match self.trimming.trim(client.shared.block_entries()) {
             // The trim comes after the append, too late to refuse the command.
             Some(trim) => {
@@ -209,7 +209,7 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
             None => client.queues().create_stream(&client.caller(), add.key).await?,
             Some(stream) => match add.begin(client, &stream, &mut None)?.await {
                 Err(Failure::NoKey) => {
-                    client.cursors().queues().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await;
+                    client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
                 }
                 added => return added,
             },
@@ -233,12 +233,12 @@ pub async fn trim(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 
     let trim = trimming.trim(client.shared.block_entries()).ok_or_else(Failure::syntax)?;
     let policy = trimming.policy.unwrap_or_default();
-    Ok(client.cursors().streams().trim_with(&client.stream(Delete, key)?, trim, policy).await?.into())
+    Ok(client.delivery().streams().trim_with(&client.stream(Delete, key)?, trim, policy).await?.into())
 }
 
 pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let stream = client.stream(Delete, words.name()?)?;
-    Ok(client.cursors().streams().remove(&stream, &words.ids()?).await?.into())
+    Ok(client.delivery().streams().remove(&stream, &words.ids()?).await?.into())
 }
 
 pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
@@ -255,7 +255,7 @@ pub async fn set_id(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     }
 
     let stream = client.stream(Write, key)?;
-    let streams = client.cursors().streams();
+    let streams = client.delivery().streams();
     let view = streams.describe(&client.also(Describe, &stream)?).await?;
     let smaller = |than| Err(Failure::err(format!("The ID specified in XSETID is smaller than {than}")));
     if last.id < view.last_removed.max(last.removed.unwrap_or_default()) {

@@ -51,7 +51,7 @@ pub async fn rows(
     let mut rows = Entries::default();
     loop {
         let count = (query.count - rows.count).min(ROWS_AT_ONCE);
-        let some = client.cursors().consumers().pending(cursor, PendingQuery { count, ..query.clone() }).await?;
+        let some = client.delivery().consumers().pending(cursor, PendingQuery { count, ..query.clone() }).await?;
         let next = some.last().filter(|_| some.len() == ROWS_AT_ONCE).and_then(|last| last.position.id.next());
         let before = rows.bytes.len();
         rows.count += some.len();
@@ -70,7 +70,7 @@ pub async fn rows(
 }
 
 async fn summary(client: &Client, cursor: &Permit<Describe, NamedCursor>) -> Result<Reply> {
-    let consumers = client.cursors().consumers();
+    let consumers = client.delivery().consumers();
     let view = consumers.describe_cursor(cursor).await?;
     let Some((first, last)) = view.pending_ids else {
         return Ok(Reply::Array(vec![Reply::Integer(0), Reply::Null, Reply::Null, Reply::NullArray]));
@@ -114,7 +114,7 @@ impl<'a> Claimant<'a> {
         let claim = ClaimRequest { consumer: self.consumer.to_owned(), of, terms: Terms { count, ..self.terms } };
 
         let began = Instant::now();
-        let consumers = client.cursors().consumers();
+        let consumers = client.delivery().consumers();
         let handover = consumers.handover();
         let claimed = consumers.claim(cursor, claim, &handover).await?;
         client.hand_over(&handover, began)?;
@@ -193,7 +193,7 @@ pub async fn send_entries(
     let mut sent = 0;
     while sent < positions.len() {
         let wanted = &positions[sent..];
-        let found = match client.cursors().streams().fetch(cursor, wanted).await {
+        let found = match client.delivery().streams().fetch(cursor, wanted).await {
             Err(StreamError::Deleted) => vec![None; wanted.len()],
             found => found.map_err(Failure::cut)?,
         };

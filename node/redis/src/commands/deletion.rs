@@ -57,7 +57,7 @@ pub fn none_found(options: Words<'_>) -> Result<Reply> {
 pub async fn delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let stream = client.stream(Delete, words.name()?)?;
     let (policy, ids) = parse(words)?;
-    Ok(reply(client.cursors().streams().remove_with(&stream, &ids.ids()?, policy).await?))
+    Ok(reply(client.delivery().streams().remove_with(&stream, &ids.ids()?, policy).await?))
 }
 
 /// What XACKDEL may do to its stream and to its group.
@@ -75,7 +75,7 @@ impl Permits {
         let stream = client.stream(Delete, key)?;
         let cursor = client.access().authorize(&client.caller(), Read, stream.cursor(words.name()?))?;
         // The pipeline must know of a refusal before it lets a later change of the transaction run.
-        client.cursors().streams().check_kind(&stream, LogOperation::RedisTrim)?;
+        client.delivery().streams().check_kind(&stream, LogOperation::RedisTrim)?;
         Ok(Self { stream, cursor })
     }
 }
@@ -83,7 +83,7 @@ impl Permits {
 pub async fn acknowledge_and_delete(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let Permits { stream, cursor } = Permits::of(client, &mut words)?;
     let (policy, ids) = parse(words)?;
-    Ok(reply(client.cursors().streams().accept_and_remove(&stream, &cursor, &ids.ids()?, policy).await?))
+    Ok(reply(client.delivery().streams().accept_and_remove(&stream, &cursor, &ids.ids()?, policy).await?))
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ impl<'a> Place<'a> {
         let cursor = client.group(Read, self.key, self.group)?;
         let id = match self.after {
             Some(id) => id,
-            None => client.cursors().streams().describe(&client.also(Describe, &cursor.stream)?).await?.last,
+            None => client.delivery().streams().describe(&client.also(Describe, &cursor.stream)?).await?.last,
         };
         Ok((cursor, CursorStart::After { id, read: self.read }))
     }
@@ -66,7 +66,7 @@ async fn create_at(client: &Client, place: &Place<'_>) -> Result<Reply> {
         client.queues().create_stream(&client.caller(), place.key).await?;
     }
     let (cursor, start) = place.find(client).await?;
-    client.cursors().consumers().open_group(&cursor, start).await?;
+    client.delivery().consumers().open_group(&cursor, start).await?;
     Ok(Reply::OK)
 }
 
@@ -76,28 +76,28 @@ pub async fn set_id(client: &Client, words: Words<'_>) -> Result<Reply> {
         return Err(Failure::syntax());
     }
     let (cursor, start) = place.find(client).await?;
-    client.cursors().consumers().seek_cursor(&cursor, start).await?;
+    client.delivery().consumers().seek_cursor(&cursor, start).await?;
     Ok(Reply::OK)
 }
 
 pub async fn destroy(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let cursor = client.group(Delete, words.name()?, words.name()?)?;
-    client.cursors().consumers().close_group(&cursor).await?;
+    client.delivery().consumers().close_group(&cursor).await?;
     client.audit(format_args!("XGROUP DESTROY {} {}", cursor.stream.name(), cursor.name));
     Ok(Reply::Integer(1))
 }
 
 pub async fn create_consumer(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let cursor = client.group(Read, words.name()?, words.name()?)?;
-    Ok(Reply::Integer(client.cursors().consumers().add_consumer(&cursor, words.name()?).await?.into()))
+    Ok(Reply::Integer(client.delivery().consumers().add_consumer(&cursor, words.name()?).await?.into()))
 }
 
 pub async fn delete_consumer(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let cursor = client.group(Read, words.name()?, words.name()?)?;
-    Ok(client.cursors().consumers().remove_consumer(&cursor, words.name()?).await?.into())
+    Ok(client.delivery().consumers().remove_consumer(&cursor, words.name()?).await?.into())
 }
 
 pub async fn acknowledge(client: &Client, mut words: Words<'_>) -> Result<Reply> {
     let cursor = client.group(Read, words.name()?, words.name()?)?;
-    Ok(client.cursors().consumers().accept(&cursor, &words.ids()?).await?.into())
+    Ok(client.delivery().consumers().accept(&cursor, &words.ids()?).await?.into())
 }

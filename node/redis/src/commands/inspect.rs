@@ -21,7 +21,7 @@ struct Group {
 }
 
 pub async fn length(client: &Client, mut words: Words<'_>) -> Result<Reply> {
-    Ok(client.cursors().streams().describe(&client.stream(Describe, words.name()?)?).await?.length.into())
+    Ok(client.delivery().streams().describe(&client.stream(Describe, words.name()?)?).await?.length.into())
 }
 
 pub async fn stream(client: &Client, mut words: Words<'_>) -> Result<Reply> {
@@ -33,7 +33,7 @@ pub async fn stream(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 
     let readable = client.stream(Read, key)?;
     let stream = client.also(Describe, &readable)?;
-    let view = client.cursors().streams().describe(&stream).await?;
+    let view = client.delivery().streams().describe(&stream).await?;
     let first = outermost(client, &readable, false).await?;
     // The blocks that a trim with `~` takes stand in for the nodes of Redis' tree.
     let blocks = view.length.div_ceil(client.shared.block_entries());
@@ -72,7 +72,7 @@ async fn outermost(
     backwards: bool,
 ) -> Result<Option<StreamEntry>> {
     Ok(client
-        .cursors()
+        .delivery()
         .streams()
         .read(stream, ReadRange { backwards, ..ReadRange::tail(RangeBound::START, 1) })
         .await?
@@ -95,7 +95,8 @@ pub async fn groups(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 }
 
 pub async fn consumers(client: &Client, mut words: Words<'_>) -> Result<Reply> {
-    let all = client.cursors().consumers().consumers_of(&client.group(Describe, words.name()?, words.name()?)?).await?;
+    let all =
+        client.delivery().consumers().consumers_of(&client.group(Describe, words.name()?, words.name()?)?).await?;
     let now_ms = client.shared.clock().wall_ms();
     let since = |time_ms: i64| (now_ms - time_ms).max(0);
     Ok(Reply::array(all.into_iter().map(|consumer| {
@@ -109,7 +110,7 @@ pub async fn consumers(client: &Client, mut words: Words<'_>) -> Result<Reply> {
 }
 
 async fn groups_of(client: &Client, stream: &Permit<Describe, StreamHandle>) -> Result<Vec<Group>> {
-    let views = client.cursors().consumers().cursors_of(stream).await?;
+    let views = client.delivery().consumers().cursors_of(stream).await?;
     let caller = client.caller();
     let offered = |view: NamedCursorView| {
         Some(Group { cursor: client.access().authorize_quietly(&caller, Describe, stream.cursor(&view.name))?, view })
@@ -123,7 +124,7 @@ impl Group {
         let row = |one: Pending| vec![id_reply(one.position.id), one.delivered_ms.into(), one.deliveries.into()];
 
         let mut consumers = Vec::new();
-        for consumer in client.cursors().consumers().consumers_of(&self.cursor).await? {
+        for consumer in client.delivery().consumers().consumers_of(&self.cursor).await? {
             let mut owned = Reply::ArrayOf(0);
             if consumer.pending > 0 {
                 owned = rows(client, &self.cursor, query(Some(consumer.name.clone())), room, row).await?;

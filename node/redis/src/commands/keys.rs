@@ -100,7 +100,7 @@ pub async fn delete(client: &Client, words: Words<'_>) -> Result<Reply> {
     }
     // The keys go together or not at all.
     for stream in &streams {
-        client.cursors().streams().check_kind(stream, LogOperation::RedisDelete)?;
+        client.delivery().streams().check_kind(stream, LogOperation::RedisDelete)?;
     }
     streams.sort_unstable_by_key(|stream| stream.group());
     streams.dedup_by_key(|stream| stream.group());

@@ -21,7 +21,7 @@ pub async fn gather(
 ) -> Result<(Entries, ReadRange)> {
     let mut entries = Entries::default();
     while span.count > 0 && entries.bytes.len() < GATHERED_BYTES_MAX {
-        let page = client.cursors().streams().read(stream, span).await?;
+        let page = client.delivery().streams().read(stream, span).await?;
         let before = entries.bytes.len();
         entries.extend(&page.entries);
         client.output.keep(entries.bytes.len() - before)?;
@@ -44,7 +44,7 @@ async fn has_gaps(client: &Client, stream: &Permit<Read, StreamHandle>) -> Resul
         return Ok(true);
     }
     let is_shared = image.allows(stream.queue(), LogOperation::KafkaTransaction);
-    Ok(is_shared && client.cursors().streams().usage(&client.also(Describe, stream)?).await?.has_transactions)
+    Ok(is_shared && client.delivery().streams().usage(&client.also(Describe, stream)?).await?.has_transactions)
 }
 
 pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Result<Reply> {
@@ -79,7 +79,7 @@ pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Re
         client.output.wait_for_permit().await;
 
         let stream = client.also(Read, &stream).map_err(|_| Failure::cut("the read permission was revoked"))?;
-        let page = client.cursors().streams().read(&stream, rest).await.map_err(Failure::cut)?;
+        let page = client.delivery().streams().read(&stream, rest).await.map_err(Failure::cut)?;
         if page.entries.is_empty() {
             return Err(Failure::cut("entries in the requested range were deleted"));
         }

@@ -12,8 +12,8 @@ use model::GroupId;
 use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
 use node_core::delivery::{
-    BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, IdleClaim, IdleMessage, LinePlace, NamedCursor,
-    Page, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle, TakeRequest,
+    BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, IdleClaim, IdleMessage, NamedCursor, Page,
+    RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle, TakeRequest, Waiter,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -139,9 +139,9 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
     let keys: Vec<&str> = sources.iter().map(|source| source.key).collect();
     let began = Instant::now();
     let until = options.block.filter(|_| may_block).map(|block| began + block);
-    let handover = client.cursors().consumers().handover();
-    let places = Mutex::default();
-    let mut reader = Reader { client, handover: &handover, places: &places, options, began, until, is_first: true };
+    let handover = client.delivery().consumers().handover();
+    let waiters = Mutex::default();
+    let mut reader = Reader { client, handover: &handover, waiters: &waiters, options, began, until, is_first: true };
     reader.check(&keys).await?;
 
     let quota_until = until.filter(|_| may_answer_nothing(&sources, options)).unwrap_or(began + FOR_EVER);
@@ -171,7 +171,7 @@ pub async fn read(client: &Client, words: Words<'_>, verb: Verb, may_block: bool
         }
         if !news.is_empty() {
             drop((blocked, waits));
-            places.lock().clear();
+            waiters.lock().clear();
             client.hand_over(&handover, began)?;
             return send(client, news).await;
         }
@@ -211,7 +211,7 @@ fn note_blocked<'a>(client: &'a Client, keys: &[&str], member: Option<Member<'_>
     let streams = keys.iter().filter_map(|key| client.queues().stream(key).ok().flatten());
     let logs: Vec<_> = streams.map(|stream| stream.group()).collect();
     client
-        .cursors()
+        .delivery()
         .reports()
         .note_blocked(&logs, member.map(|Member { group, consumer }| GroupConsumer { group, consumer }))
 }
@@ -243,7 +243,7 @@ struct Reader<'a> {
     client: &'a Client,
     handover: &'a Handover,
     /// The consumer's places in its group's lines, by log.
-    places: &'a Mutex<BTreeMap<GroupId, Arc<LinePlace>>>,
+    waiters: &'a Mutex<BTreeMap<GroupId, Arc<Waiter>>>,
     options: Options<'a>,
     began: Instant,
     /// Set if the command may block.
@@ -265,7 +265,11 @@ impl<'a> Reader<'a> {
     async fn check_one(self, key: &str, member: Member<'_>) -> Result<()> {
         let checked = async {
             if !self.is_down(&self.client.group(Read, key, member.group)?.stream) {
-                self.client.cursors().consumers().check_group(&self.client.group(Describe, key, member.group)?).await?;
+                self.client
+                    .delivery()
+                    .consumers()
+                    .check_group(&self.client.group(Describe, key, member.group)?)
+                    .await?;
             }
             Ok(())
         };
@@ -281,7 +285,7 @@ impl<'a> Reader<'a> {
             }
         }
         self.client.output.release();
-        self.places.lock().clear();
+        self.waiters.lock().clear();
 
         match timeout_at(until, self.client.wait_to_read()).await {
             Ok(waited) => waited.map(|()| true).map_err(Failure::End),
@@ -351,7 +355,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn read(self, source: &mut Source<'a>) -> Result<Found<'a>> {
-        let streams = self.client.cursors().streams();
+        let streams = self.client.delivery().streams();
         let stream = self.client.stream(Read, source.key)?;
         let after = match source.begin {
             Begin::After(id) => id,
@@ -378,16 +382,16 @@ impl<'a> Reader<'a> {
     }
 
     async fn take(self, member: Member<'_>, source: &Source<'_>) -> Result<Found<'a>> {
-        let wait_queues = self.client.cursors().wait_queues();
-        let consumers = self.client.cursors().consumers();
+        let wait_queues = self.client.delivery().wait_queues();
+        let consumers = self.client.delivery().consumers();
         let cursor = self.client.group(Read, source.key, member.group)?;
         if let Begin::After(after) = source.begin {
             let owned = self.owned(&cursor, member.consumer, after).await?;
             return Ok(Found::Owned(cursor, owned));
         }
 
-        let new_place = || Arc::new(wait_queues.line_place(&cursor, false));
-        let place = self.places.lock().entry(cursor.stream.group()).or_insert_with(new_place).clone();
+        let new_waiter = || Arc::new(wait_queues.new_waiter(&cursor, false));
+        let waiter = self.waiters.lock().entry(cursor.stream.group()).or_insert_with(new_waiter).clone();
         let mut seen = ReadWatermark::default();
         let mut claim = IdleClaim::default();
         let may_claim = self.options.min_idle_ms.is_some();
@@ -401,7 +405,7 @@ impl<'a> Reader<'a> {
                 return Ok(Found::Claimed(cursor, claim.messages));
             }
 
-            let page = match self.take_new(&cursor, take, &place).await {
+            let page = match self.take_new(&cursor, take, &waiter).await {
                 // A full group refuses new entries, and drains by its claims.
                 Err(Failure::Denied(_)) if !claim.messages.is_empty() => {
                     return Ok(Found::Claimed(cursor, claim.messages));
@@ -417,18 +421,18 @@ impl<'a> Reader<'a> {
         Ok(Found::Nothing(Box::pin(async move {
             tokio::select! {
                 biased;
-                _ = wait_queues.wait_turn(&cursor, &place, seen) => {}
+                _ = wait_queues.await_wake_up(&cursor, &waiter, seen) => {}
                 _ = consumers.wait_idle(&cursor, &claim), if may_claim => {}
             }
         })))
     }
 
-    async fn take_new(self, cursor: &Permit<Read, NamedCursor>, take: TakeRequest, place: &LinePlace) -> Result<Page> {
-        let consumers = self.client.cursors().consumers();
+    async fn take_new(self, cursor: &Permit<Read, NamedCursor>, take: TakeRequest, waiter: &Waiter) -> Result<Page> {
+        let consumers = self.client.delivery().consumers();
         // Accepted entries cannot go back, so those of NOACK are handed over by themselves.
         let own = consumers.handover();
         let handover = if self.options.needs_ack { self.handover } else { &own };
-        let page = consumers.take_in_line(cursor, take, self.until.and(Some(place)), handover).await?;
+        let page = consumers.take_as_waiter(cursor, take, self.until.and(Some(waiter)), handover).await?;
         if !self.options.needs_ack {
             self.client.hand_over(&own, self.began)?;
             consumers.accept(cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
@@ -470,7 +474,7 @@ impl<'a> Reader<'a> {
             let of = ClaimTarget::Scan { from, count: self.options.count - owned.len(), looks: usize::MAX };
             let claim =
                 ClaimRequest { consumer: consumer.to_owned(), of, terms: Terms { own_only: true, ..Terms::default() } };
-            let (claimed, goes_on) = self.client.cursors().consumers().claim(cursor, claim, self.handover).await?;
+            let (claimed, goes_on) = self.client.delivery().consumers().claim(cursor, claim, self.handover).await?;
             next = goes_on.filter(|_| self.client.output.keep(size_of_val(&claimed.messages[..])).is_ok());
             owned.extend(claimed.messages);
         }

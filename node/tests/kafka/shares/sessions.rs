@@ -185,5 +185,5 @@ async fn members_with_random_ids_leave_nothing_behind() {
     let image = rooms.log.image();
     let stream = StreamHandle::of_partition(&image, image.topic(TOPIC).unwrap(), PartitionIndex(0)).unwrap();
     let cursor = Permit::node(stream.cursor(GROUP.as_str()));
-    assert!(rooms.queues.cursors().consumers().consumers_of(&cursor).await.unwrap().is_empty());
+    assert!(rooms.queues.delivery().consumers().consumers_of(&cursor).await.unwrap().is_empty());
 }

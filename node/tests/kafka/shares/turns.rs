@@ -20,11 +20,11 @@ async fn freed_locks_go_to_the_member_that_waits() {
 
     let request = ShareFetchRequest { max_wait_ms: 60_000, ..bob.request() };
     bob.client.send(2, &request).await;
-    let cursors = queue.node.rooms().queues.cursors();
-    let image = cursors.image();
+    let delivery = queue.node.rooms().queues.delivery();
+    let image = delivery.image();
     let log = StreamHandle::of_partition(&image, image.topic(TOPIC).expect("the topic"), PartitionIndex(0));
     let cursor = log.expect("a partition").cursor(GROUP.as_str());
-    until("a waiting member", || async { (cursors.waiting_for(&cursor) == 1).then_some(()) }).await;
+    until("a waiting member", || async { (delivery.waiting_for(&cursor) == 1).then_some(()) }).await;
 
     let request = ann.request_with(0..100, ACCEPT);
     assert!(acquired(&ann.send(&request).await).is_empty());

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use crate::delivery::Handle;
+use crate::delivery::ServedLog;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::rpc::queues::Request;
@@ -28,7 +28,7 @@ const SEEN_MAX: usize = 16 << 10;
 
 /// When the consumers of one log were last active. These times hold in any term, so a new leader keeps them.
 pub(crate) struct ConsumerActivity {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     /// When consumers last asked and got nothing, which is not written; by their cursor and their name.
     seen_ms: Mutex<BTreeMap<(CursorRef, String), i64>>,
     /// Notified when a consumer has asked and got nothing.
@@ -36,11 +36,11 @@ pub(crate) struct ConsumerActivity {
 }
 
 impl ConsumerActivity {
-    pub(super) fn new(log: Arc<Handle>) -> Self {
+    pub(super) fn new(log: Arc<ServedLog>) -> Self {
         Self { log, seen_ms: Mutex::default(), has_seen: Notify::new() }
     }
 
-    pub(super) fn see(&self, which: CursorRef, consumer: String, now_ms: i64) {
+    pub(super) fn note_poll(&self, which: CursorRef, consumer: String, now_ms: i64) {
         self.lock_bounded().insert((which, consumer), now_ms);
         self.has_seen.notify_one();
     }
@@ -63,7 +63,7 @@ impl ConsumerActivity {
     }
 
     pub(super) fn consumers(&self, which: CursorRef, after: Option<String>) -> Result<Vec<ConsumerView>> {
-        let mut page: Vec<ConsumerView> = self.log.named(which, |cursor, _| {
+        let mut page: Vec<ConsumerView> = self.log.with_cursor(which, |cursor, _| {
             cursor
                 .consumers()
                 .skip_while(|one| after.as_ref().is_some_and(|after| one.name <= *after))
@@ -79,7 +79,7 @@ impl ConsumerActivity {
     }
 
     /// Never returns.
-    pub(crate) async fn share_seen(&self) {
+    pub(crate) async fn notify_followers(&self) {
         loop {
             self.has_seen.notified().await;
             let notices = timeout(NOTICE_INTERVAL, self.tell_followers());
@@ -114,7 +114,7 @@ impl ConsumerActivity {
                 recent.push(ConsumerSeen { cursor: *cursor, consumer: consumer.clone(), at_ms: *at_ms });
             }
         }
-        recent.retain(|seen| self.log.named(seen.cursor, |cursor, _| cursor.leases().is_none()) == Ok(true));
+        recent.retain(|seen| self.log.with_cursor(seen.cursor, |cursor, _| cursor.leases().is_none()) == Ok(true));
         recent
     }
 

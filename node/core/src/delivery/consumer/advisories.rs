@@ -17,7 +17,7 @@ pub struct Advisory {
 
 pub enum ConsumerEvent {
     /// Messages have died, because they were due after their last delivery.
-    Spent {
+    Exhausted {
         offsets: Vec<i64>,
         delivery_limit: u64,
     },

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
-use crate::delivery::records::Visible;
+use crate::delivery::records::Visibility;
 use crate::delivery::subject_index::SubjectIndex;
-use crate::delivery::{Handle, StreamEntry};
+use crate::delivery::{ServedLog, StreamEntry};
 use crate::rpc::streams::CallError;
 
 /// How long one call filters. The gateway's next attempt goes on.
@@ -24,7 +24,7 @@ pub(super) const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Applies the filters of one log's cursors, and remembers how far each filter has come.
 pub(crate) struct CursorFilters {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
     /// The offset below which all unread messages pass a cursor's filter.
     filtered: Mutex<BTreeMap<CursorRef, i64>>,
@@ -33,7 +33,7 @@ pub(crate) struct CursorFilters {
 }
 
 impl CursorFilters {
-    pub(super) fn new(log: Arc<Handle>, index: Arc<SubjectIndex>) -> Self {
+    pub(super) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>) -> Self {
         Self { log, index, filtered: Mutex::default(), counted: Mutex::default() }
     }
 
@@ -69,14 +69,14 @@ impl CursorFilters {
     /// Skips unread records that the cursor's filter does not pass, until more than `wanted` are known to pass or the
     /// log's present end is reached. Returns that end, which the count of unread messages is true for.
     pub(crate) async fn apply_filter(&self, which: CursorRef, wanted: u64, until: Instant) -> Result<i64> {
-        let filter = self.log.named(which, |cursor, machine| {
+        let filter = self.log.with_cursor(which, |cursor, machine| {
             needs_filtering(cursor, machine).then(|| (cursor.filter().to_vec(), machine.last_stable_offset()))
         })?;
         let Some((patterns, end)) = filter else { return Ok(i64::MAX) };
 
         loop {
             let filtered = self.position(which).unwrap_or(0);
-            let ranges: Vec<(i64, i64)> = self.log.named(which, |cursor, machine| {
+            let ranges: Vec<(i64, i64)> = self.log.with_cursor(which, |cursor, machine| {
                 let is_enough = cursor.unread_before(filtered, machine.stream(), machine.stable_extent()) > wanted;
                 let within = Extent { start: filtered.max(machine.log_start()), next: end };
                 if is_enough { Vec::new() } else { cursor.unread(within).take(PAGE_MAX).collect() }
@@ -93,7 +93,7 @@ impl CursorFilters {
             }
             let upto = matches.rest.start.min(ranges_end);
             let skipped = without(&ranges, matches.offsets.into_iter(), upto);
-            if self.log.named(which, |cursor, _| cursor.filter() != patterns)? {
+            if self.log.with_cursor(which, |cursor, _| cursor.filter() != patterns)? {
                 return Err(CallError::Retry);
             }
             if skipped != Ranges::default() {
@@ -108,8 +108,8 @@ impl CursorFilters {
     /// would, and a share group without members would lag for ever.
     pub(crate) async fn skip_markers(&self, which: CursorRef) -> Result<()> {
         let filtered = self.position(which).unwrap_or(0);
-        let offsets: Vec<i64> = self.log.named(which, |cursor, machine| {
-            let next = if Visible::of(cursor) == Visible::Uncommitted { machine.markers_end() } else { 0 };
+        let offsets: Vec<i64> = self.log.with_cursor(which, |cursor, machine| {
+            let next = if Visibility::of(cursor) == Visibility::Uncommitted { machine.markers_end() } else { 0 };
             let unread = cursor.unread(Extent { start: machine.log_start(), next });
             let present = unread.flat_map(|(from, to)| machine.stream().present(from, to));
             present.flat_map(|(from, to)| from..to).take(PAGE_MAX).collect()
@@ -118,7 +118,7 @@ impl CursorFilters {
 
         // The read ends with the first batch of records.
         let located =
-            self.log.context.records().stored_batches(Visible::Uncommitted, &self.log.local, &offsets, 1).await;
+            self.log.context.records().stored_batches(Visibility::Uncommitted, &self.log.local, &offsets, 1).await;
         let located = located.map_err(|_| CallError::Retry)?;
         if !located.missing.is_empty() {
             let markers = Ranges::of(located.missing.iter().map(|offset| (*offset, offset + 1)));
@@ -130,8 +130,8 @@ impl CursorFilters {
 
     /// At most how many unread messages pass the cursor's filter, if all below `filtered` do. Counts to the log's end,
     /// since new messages may have replaced earlier ones, whose keys a listing would lack if it ended here.
-    pub(super) async fn unread_passing(&self, which: CursorRef, filtered: i64) -> Result<u64> {
-        let (known, first, patterns) = self.log.named(which, |cursor, machine| {
+    pub(super) async fn unread_matches(&self, which: CursorRef, filtered: i64) -> Result<u64> {
+        let (known, first, patterns) = self.log.with_cursor(which, |cursor, machine| {
             let extent = machine.stable_extent();
             let beyond = Extent { start: filtered.max(extent.start), ..extent };
             let first = if beyond.start < beyond.next { cursor.unread(beyond).next() } else { None };
@@ -158,7 +158,7 @@ impl CursorFilters {
 /// Whether some unread offsets may be no messages for the cursor: markers and aborted records pass no filter, and
 /// neither do they reach a cursor without one. For a cursor that gets aborted records, see `skip_markers`.
 fn needs_filtering(cursor: &Cursor, machine: &PartitionMachine) -> bool {
-    !cursor.filter().is_empty() || (machine.has_transactions() && Visible::of(cursor) == Visible::Committed)
+    !cursor.filter().is_empty() || (machine.has_transactions() && Visibility::of(cursor) == Visibility::Committed)
 }
 
 /// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.

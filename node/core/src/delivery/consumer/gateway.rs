@@ -14,12 +14,12 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use crate::access::{AlterConfigs, Caller, Delete, Describe, Permit, Read, Write};
-use crate::delivery::dead_letters::keeps_letters;
+use crate::delivery::dead_letters::accepts_dead_letters;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::stream::gateway::{LOOKUPS_MAX, StreamError, StreamGateway, unexpected};
 use crate::delivery::{
-    ClaimRequest, ClaimTarget, CursorStart, Handover, IdleClaim, LinePlace, NamedCursor, Page, PendingQuery,
-    StreamHandle, TakeRequest,
+    ClaimRequest, ClaimTarget, CursorStart, Handover, IdleClaim, NamedCursor, Page, PendingQuery, StreamHandle,
+    TakeRequest, Waiter,
 };
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
@@ -28,12 +28,12 @@ use crate::rpc::streams::{Call, CursorCall, Outcome};
 pub struct ConsumerGateway {
     streams: StreamGateway,
     /// The places for the takes that are being given back.
-    giving_back: Arc<Semaphore>,
+    release_permits: Arc<Semaphore>,
 }
 
 impl ConsumerGateway {
     pub(crate) fn new(streams: StreamGateway) -> Self {
-        Self { streams, giving_back: Arc::new(Semaphore::new(handover::GIVEN_BACK_MAX)) }
+        Self { streams, release_permits: Arc::new(Semaphore::new(handover::RELEASES_MAX)) }
     }
 
     /// Creates the cursor, unless one of its name exists.
@@ -123,7 +123,8 @@ impl ConsumerGateway {
             self.streams.context().cluster().access().authorize(caller, Write, Resource::topic(&target))?;
             let image = self.streams.context().image();
             let own = cursor.stream.queue().topic;
-            let is_unfit = image.topic(&target).is_some_and(|topic| topic.id == own || !keeps_letters(&image, topic));
+            let is_unfit =
+                image.topic(&target).is_some_and(|topic| topic.id == own || !accepts_dead_letters(&image, topic));
             if is_unfit || !is_topic_name(DEFAULT_VHOST, &target) {
                 let expected =
                     "the name of a topic that is not the cursor's own topic, and is neither internal nor compacted";
@@ -141,21 +142,21 @@ impl ConsumerGateway {
         take: TakeRequest,
         handover: &Handover,
     ) -> Result<Page, StreamError> {
-        self.take_in_line(cursor, take, None, handover).await
+        self.take_as_waiter(cursor, take, None, handover).await
     }
 
     /// As [`Self::take`]. With a place, the page is also empty if the messages are dealt to those ahead in the line.
-    pub async fn take_in_line(
+    pub async fn take_as_waiter(
         &self,
         cursor: &Permit<Read, NamedCursor>,
         take: TakeRequest,
-        place: Option<&LinePlace>,
+        waiter: Option<&Waiter>,
         handover: &Handover,
     ) -> Result<Page, StreamError> {
         let token = rand::random();
         loop {
-            let call = match place.and_then(|place| place.begin_take(take.count)) {
-                Some(ticket) => CursorCall::TakeInLine { take: take.clone(), token, ticket },
+            let call = match waiter.and_then(|waiter| waiter.begin_take(take.count)) {
+                Some(waiter_id) => CursorCall::TakeOrWait { take: take.clone(), token, waiter_id },
                 None => CursorCall::Take { take: take.clone(), token },
             };
             let page = match handover.call(cursor, token, call).await? {
@@ -163,8 +164,8 @@ impl ConsumerGateway {
                 (other, _) => return Err(unexpected(&other)),
             };
             if !page.entries.is_empty() || page.left == 0 {
-                if let Some(place) = place {
-                    place.end_take(page.entries.len());
+                if let Some(waiter) = waiter {
+                    waiter.end_take(page.entries.len());
                 }
                 return Ok(page);
             }

@@ -30,7 +30,7 @@ use super::advisories::AdvisoryListener;
 use super::filter::CursorFilters;
 use crate::delivery::page::packed;
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::{Handle, WAIT};
+use crate::delivery::served_log::{POLL_TIMEOUT, ServedLog};
 use crate::delivery::stream::leader::StreamLeader;
 use crate::delivery::subject_index::SubjectIndex;
 use crate::delivery::wait_queue::leader::WaitQueues;
@@ -38,7 +38,7 @@ use crate::rpc::streams::{CursorCall, Outcome};
 
 /// Serves the named cursors of one log. Its state is a cache, which the next leader can do without.
 pub(crate) struct ConsumerLeader {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     stream: Arc<StreamLeader>,
     wait_queues: Arc<WaitQueues>,
     advisory_listener: AdvisoryListener,
@@ -53,7 +53,7 @@ pub(crate) struct ConsumerLeader {
 
 impl ConsumerLeader {
     pub(crate) fn new(
-        log: Arc<Handle>,
+        log: Arc<ServedLog>,
         index: Arc<SubjectIndex>,
         stream: Arc<StreamLeader>,
         wait_queues: Arc<WaitQueues>,
@@ -84,52 +84,52 @@ impl ConsumerLeader {
         let which = self.cursor_for(name, &call).await?;
         let change = |change| self.log.change(Command::Change(which, change));
 
-        let ticket = call.ticket();
+        let waiter_id = call.waiter_id();
         let outcome = match call {
-            CursorCall::Take { take, token } | CursorCall::TakeInLine { take, token, .. } => {
-                return self.take(which, take, None, token, ticket).await.map(packed);
+            CursorCall::Take { take, token } | CursorCall::TakeOrWait { take, token, .. } => {
+                return self.take(which, take, None, token, waiter_id).await.map(packed);
             }
-            CursorCall::Pull { pull, token } | CursorCall::PullInLine { pull, token, .. } => {
+            CursorCall::Pull { pull, token } | CursorCall::PullOrWait { pull, token, .. } => {
                 self.note_use(name, Duration::ZERO);
-                return self.pull_here(which, pull, token, ticket).await;
+                return self.pull(which, pull, token, waiter_id).await;
             }
-            CursorCall::AwaitTurns { gateway, places } => {
-                self.note_use(name, WAIT);
-                self.wait_queues.await_turns(which, gateway, places).await?
+            CursorCall::AwaitWakeUps { gateway, waiters } => {
+                self.note_use(name, POLL_TIMEOUT);
+                self.wait_queues.await_wake_ups(which, gateway, waiters).await?
             }
-            CursorCall::Leave { gateway, numbers } => self.leave_line(which, gateway, &numbers),
+            CursorCall::Leave { gateway, numbers } => self.remove_waiters(which, gateway, &numbers),
             CursorCall::Settle(receipts) => self.settle_receipts(name, which, receipts).await?,
             CursorCall::SettleGeneration { generation, receipts } => {
                 self.settle_receipts(name, CursorRef { generation, ..which }, receipts).await?
             }
             CursorCall::GiveBack(unsent) => change(Change::GiveBack(unsent)).await?,
             CursorCall::Skip(ranges) => change(Change::Skip(ranges)).await?,
-            CursorCall::Claim { claim, token } => self.claim_here(which, claim, token).await?,
+            CursorCall::Claim { claim, token } => self.claim(which, claim, token).await?,
             CursorCall::Accept(ids) if planted::is(Bug::AcceptedBeforeCommit) => {
                 change(Change::Accept(ids)).now_or_never().unwrap_or(Ok(Outcome::Changed(1)))?
             }
             CursorCall::Accept(ids) => change(Change::Accept(ids)).await?,
-            CursorCall::AcceptAndDelete(ids, policy) => self.stream.delete_here(Some(which), ids, policy).await?,
+            CursorCall::AcceptAndDelete(ids, policy) => self.stream.delete(Some(which), ids, policy).await?,
             CursorCall::ClaimIdle { take, min_idle_ms, token } => {
-                Box::pin(self.claim_idle_here(which, take, min_idle_ms, token)).await?
+                Box::pin(self.claim_idle(which, take, min_idle_ms, token)).await?
             }
 
-            CursorCall::Describe => Outcome::Cursors(Report(vec![self.view_here(which).await?])),
+            CursorCall::Describe => Outcome::Cursors(Report(vec![self.view(which).await?])),
             CursorCall::Consumers { after } => Outcome::Consumers(self.activity.consumers(which, after)?),
             CursorCall::Pending(query) => {
-                Outcome::Pending(self.log.named(which, |cursor, _| pending(cursor, &query, self.log.wall_ms()))?)
+                Outcome::Pending(self.log.with_cursor(which, |cursor, _| pending(cursor, &query, self.log.wall_ms()))?)
             }
 
             CursorCall::Seek(to) => {
-                let has_leases = self.log.named(which, |cursor, _| cursor.leases().is_some())?;
-                self.start_anew(which, Change::Seek(self.stream.start_at(to, has_leases).await?)).await?
+                let has_leases = self.log.with_cursor(which, |cursor, _| cursor.leases().is_some())?;
+                self.change_and_refilter(which, Change::Seek(self.stream.start_at(to, has_leases).await?)).await?
             }
             CursorCall::SetRules { generation, rules } => {
-                self.start_anew(CursorRef { generation, ..which }, Change::Configure(rules)).await?
+                self.change_and_refilter(CursorRef { generation, ..which }, Change::Configure(rules)).await?
             }
             CursorCall::Replace { generation, from, rules: Named(rules) } => {
                 let replacement = Replacement { start: self.stream.start_at(from, true).await?, rules };
-                self.start_anew(CursorRef { generation, ..which }, Change::Replace(Named(replacement))).await?
+                self.change_and_refilter(CursorRef { generation, ..which }, Change::Replace(Named(replacement))).await?
             }
             CursorCall::Pause { generation, until_ms } => {
                 self.log.change(Command::Change(CursorRef { generation, ..which }, Change::Pause(until_ms))).await?
@@ -162,11 +162,11 @@ impl ConsumerLeader {
         }
         let which = self.find(name).await?;
         // Each command names this generation, so none reaches a cursor that gets the name meanwhile.
-        if call.is_for_group() && self.log.named(which, |cursor, _| cursor.leases().is_some())? {
+        if call.is_for_group() && self.log.with_cursor(which, |cursor, _| cursor.leases().is_some())? {
             self.log.confirm().await?;
             return Err(StreamRefusal::Exists.into());
         }
-        if is_closed_to_share_groups(call) && self.log.named(which, |cursor, _| cursor.share().is_some())? {
+        if is_closed_to_share_groups(call) && self.log.with_cursor(which, |cursor, _| cursor.share().is_some())? {
             self.log.confirm().await?;
             return Err(StreamRefusal::NoCursor.into());
         }
@@ -180,7 +180,7 @@ impl ConsumerLeader {
     }
 
     /// For a change that may make messages unread which the cursor's filter has not seen.
-    async fn start_anew(&self, which: CursorRef, change: Change) -> Result<Outcome> {
+    async fn change_and_refilter(&self, which: CursorRef, change: Change) -> Result<Outcome> {
         let changed = self.log.change(Command::Change(which, change)).await;
         self.filters.forget_position(which);
         changed
@@ -240,7 +240,7 @@ impl ConsumerLeader {
 
 /// These calls would deliver, settle or set rules behind the back of a share group's members.
 fn is_closed_to_share_groups(call: &CursorCall) -> bool {
-    use CursorCall::{Claim, Configure, Pause, Pull, PullInLine, Seek, Settle, SettleGeneration, Skip};
-    matches!(call, Pull { .. } | PullInLine { .. } | Claim { .. } | Settle(_) | SettleGeneration { .. })
+    use CursorCall::{Claim, Configure, Pause, Pull, PullOrWait, Seek, Settle, SettleGeneration, Skip};
+    matches!(call, Pull { .. } | PullOrWait { .. } | Claim { .. } | Settle(_) | SettleGeneration { .. })
         || matches!(call, Seek(_) | Skip(_) | Pause { .. } | Configure(_))
 }

@@ -14,24 +14,24 @@ use wire::kafka::batch::BatchBuilder;
 
 use super::{BACKOFF, Outbox};
 use crate::delivery::PublishOptions;
-use crate::delivery::records::Visible;
-use crate::delivery::served_log::{CURSOR, Handle};
+use crate::delivery::records::Visibility;
+use crate::delivery::served_log::{CURSOR, ServedLog};
 use crate::log_limit::LogLimit;
 use crate::message::{is_marked, marked, record};
 
 /// How the names of a dead letter's own headers begin.
 const PREFIX: &str = "__dlq.errors.";
 
-struct OfNamed<'a> {
-    handle: &'a Handle,
+struct CursorOutbox<'a> {
+    log: &'a ServedLog,
     /// By name, the topics that do not take a share group's dead letters.
     unfit_targets: &'a LogLimit,
     which: CursorRef,
 }
 
-impl OfNamed<'_> {
+impl CursorOutbox<'_> {
     fn cursor<R>(&self, read: impl FnOnce(&Cursor) -> R) -> Option<R> {
-        self.handle.local.raft().partition(|machine| machine.stream().cursor_at(self.which).map(read)).flatten()
+        self.log.local.raft().partition(|machine| machine.stream().cursor_at(self.which).map(read)).flatten()
     }
 
     /// Empty without a dead-letter topic, and `None` while it cannot take letters. The letters of one partition go to
@@ -40,12 +40,12 @@ impl OfNamed<'_> {
         let Some(name) = self.cursor(|cursor| cursor.rules().dead_letter_topic.clone())? else {
             return Some(Vec::new());
         };
-        let image = self.handle.context.image();
+        let image = self.log.context.image();
         let topic = match self.is_share() {
             true => self.fit_for_share(&image, &name)?,
-            false => image.topic(&name).filter(|topic| keeps_letters(&image, topic))?,
+            false => image.topic(&name).filter(|topic| accepts_dead_letters(&image, topic))?,
         };
-        let index = self.handle.local.placement().index.0.unsigned_abs() as usize;
+        let index = self.log.local.placement().index.0.unsigned_abs() as usize;
         let partition = topic.partitions.get(index.checked_rem(topic.partitions.len())?)?;
         Some(vec![CursorId { group: partition.group, queue: CURSOR }])
     }
@@ -55,13 +55,13 @@ impl OfNamed<'_> {
     }
 
     fn fit_for_share<'i>(&self, image: &'i Image, name: &str) -> Option<&'i Arc<Topic>> {
-        let target = share_target(image, name, self.handle.queue.topic);
+        let target = share_target(image, name, self.log.queue.topic);
         if let Err(why) = target
             && self.unfit_targets.count(name).is_some()
         {
             tracing::warn!(
                 topic = name,
-                why,
+                why = why.to_string(),
                 "cannot write to the dead-letter topic of a share group; the dead letters remain pending"
             );
         }
@@ -69,22 +69,33 @@ impl OfNamed<'_> {
     }
 }
 
+/// Why a topic cannot take the dead letters of a share group.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum TargetError {
+    #[error("the dead-letter topic does not exist, or is internal or compacted")]
+    Unusable,
+    #[error("the dead-letter topic is the same as the source topic")]
+    SameAsSource,
+    #[error(
+        "the dead-letter topic needs errors.deadletterqueue.group.enable=true, and a name that starts with the \
+         value of errors.deadletterqueue.topic.name.prefix"
+    )]
+    NotEnabled,
+}
+
 /// The topic `name`, or why it takes no letters of a share group that reads `source`. A group's configs are set without
 /// regard to either topic, so only a partition's leader can tell.
-pub(crate) fn share_target<'i>(image: &'i Image, name: &str, source: TopicId) -> Result<&'i Arc<Topic>, &'static str> {
-    match image.topic(name).filter(|topic| keeps_letters(image, topic)) {
-        None => Err("the dead-letter topic does not exist, or is internal or compacted"),
-        Some(topic) if topic.id == source => Err("the dead-letter topic is the same as the source topic"),
+pub(crate) fn share_target<'i>(image: &'i Image, name: &str, source: TopicId) -> Result<&'i Arc<Topic>, TargetError> {
+    match image.topic(name).filter(|topic| accepts_dead_letters(image, topic)) {
+        None => Err(TargetError::Unusable),
+        Some(topic) if topic.id == source => Err(TargetError::SameAsSource),
         Some(topic) if image.takes_share_letters(name) => Ok(topic),
-        Some(_) => Err(
-            "the dead-letter topic needs errors.deadletterqueue.group.enable=true, and a name that starts with the \
-             value of errors.deadletterqueue.topic.name.prefix",
-        ),
+        Some(_) => Err(TargetError::NotEnabled),
     }
 }
 
 /// Compaction would drop the letters without a key, and all but the last of each key.
-pub(crate) fn keeps_letters(image: &Image, topic: &Topic) -> bool {
+pub(crate) fn accepts_dead_letters(image: &Image, topic: &Topic) -> bool {
     !topic.is_internal() && (image.queue_of_topic(topic.id).is_some() || image.compaction(topic, None).is_none())
 }
 
@@ -103,7 +114,7 @@ fn death(dead: &Dead, limit: Option<u32>, is_share: bool) -> (Option<u32>, &'sta
     }
 }
 
-impl Outbox for OfNamed<'_> {
+impl Outbox for CursorOutbox<'_> {
     fn number(&self) -> u32 {
         self.which.number
     }
@@ -117,17 +128,17 @@ impl Outbox for OfNamed<'_> {
     }
 
     /// A share group may have been delivered a record whose transaction is aborted.
-    fn visible(&self) -> Visible {
-        if self.is_share() { Visible::Uncommitted } else { Visible::Unaborted }
+    fn visible(&self) -> Visibility {
+        if self.is_share() { Visibility::Uncommitted } else { Visibility::Unaborted }
     }
 
     async fn targets(&mut self, _: &Bytes, _: i64) -> Option<Vec<CursorId>> {
         self.target()
     }
 
-    fn letter(&self, batch: &Bytes, offset: i64, _: GroupId) -> Option<(Bytes, PublishOptions)> {
+    fn dead_letter(&self, batch: &Bytes, offset: i64, _: GroupId) -> Option<(Bytes, PublishOptions)> {
         let record = record(batch, offset)?;
-        let placement = self.handle.local.placement();
+        let placement = self.log.local.placement();
         let (group, limit) = self.cursor(|cursor| (cursor.name().to_owned(), cursor.rules().delivery_limit))?;
         let (deliveries, cause) = death(&self.set(|set| set.exception(offset).dead)??, limit, self.is_share());
         let own = [
@@ -152,7 +163,7 @@ impl Outbox for OfNamed<'_> {
             letter = marked(letter);
         }
         letter.push_with_headers(
-            self.handle.context.clock().stamp_ms(),
+            self.log.context.clock().stamp_ms(),
             record.key.as_deref().filter(|_| is_copy),
             record.value.as_deref().filter(|_| is_copy),
             &headers,
@@ -162,17 +173,17 @@ impl Outbox for OfNamed<'_> {
 }
 
 /// Never returns. A claim that kills a message wakes this loop, and the keeper does so for a new leader.
-pub(crate) async fn send_named_letters(handle: &Handle) {
+pub(crate) async fn send_cursor_dead_letters(log: &ServedLog) {
     let unfit_targets = LogLimit::default();
     let mut pauses = BACKOFF;
     loop {
-        let sources = handle.with_letters();
+        let sources = log.dead_letter_cursors();
         if sources.is_empty() {
-            handle.has_letters.notified().await;
+            log.has_dead_letters.notified().await;
             continue;
         }
 
-        let rounds = sources.into_iter().map(|which| named_round(handle, &unfit_targets, which));
+        let rounds = sources.into_iter().map(|which| named_round(log, &unfit_targets, which));
         if join_all(rounds).await.contains(&true) {
             pauses.reset();
         } else {
@@ -182,8 +193,8 @@ pub(crate) async fn send_named_letters(handle: &Handle) {
 }
 
 /// Returns whether the round has got further.
-async fn named_round(handle: &Handle, unfit_targets: &LogLimit, which: CursorRef) -> bool {
-    let round = super::round(handle, OfNamed { handle, unfit_targets, which }).await;
+async fn named_round(log: &ServedLog, unfit_targets: &LogLimit, which: CursorRef) -> bool {
+    let round = super::round(log, CursorOutbox { log, unfit_targets, which }).await;
     let commands = round.commands.into_iter().map(|command| Command::Change(which, Change::Letters(command)));
-    join_all(commands.map(|command| handle.proposals.run(command))).await.iter().any(Result::is_ok)
+    join_all(commands.map(|command| log.proposals.run(command))).await.iter().any(Result::is_ok)
 }

@@ -12,25 +12,25 @@ use tokio::time::sleep;
 use super::{BACKOFF, Outbox};
 use crate::access::Permit;
 use crate::delivery::queue::gateway::QueueGateway;
-use crate::delivery::served_log::{CURSOR, Handle};
+use crate::delivery::served_log::{CURSOR, ServedLog};
 use crate::delivery::{Message, PublishError, PublishOptions, Topology};
 use crate::message::{Content, Death};
 
-pub(crate) struct OfQueue<'a> {
+pub(crate) struct QueueOutbox<'a> {
     pub(crate) gateway: &'a QueueGateway,
-    pub(crate) handle: &'a Handle,
+    pub(crate) log: &'a ServedLog,
     pub(crate) topology: &'a dyn Topology,
     /// This round has brought the image up to date.
     pub(crate) is_current: bool,
 }
 
-impl Outbox for OfQueue<'_> {
+impl Outbox for QueueOutbox<'_> {
     fn number(&self) -> u32 {
         CURSOR
     }
 
     fn set<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
-        self.handle.cursor(read)
+        self.log.cursor(read)
     }
 
     async fn targets(&mut self, batch: &Bytes, offset: i64) -> Option<Vec<CursorId>> {
@@ -49,14 +49,14 @@ impl Outbox for OfQueue<'_> {
         Some(targets.iter().map(|target| CursorId { group: target.partition_group, queue: CURSOR }).collect())
     }
 
-    fn letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)> {
+    fn dead_letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)> {
         let (content, death) = self.dead(batch, offset)?;
-        let rules = self.handle.rules();
+        let rules = self.log.rules();
         let exchange = rules.dead_letter_exchange.as_deref().unwrap_or_default();
         let mut letter = content.dead(&death, exchange, rules.dead_letter_routing_key.as_deref());
 
         // In a stream of JetStream, a key would take the place of the subject by which the letter is routed.
-        let image = self.handle.context.image();
+        let image = self.log.context.image();
         let queue = image.partition_of_group(target).and_then(|(topic, _)| image.queue_of_topic(topic.id));
         if queue.is_some_and(|queue| queue.kind().has_subjects()) {
             letter.key = None;
@@ -67,25 +67,25 @@ impl Outbox for OfQueue<'_> {
     }
 }
 
-impl OfQueue<'_> {
+impl QueueOutbox<'_> {
     fn dead(&self, batch: &Bytes, offset: i64) -> Option<(Content, Death<'_>)> {
-        let queue = &self.handle.queue.name;
+        let queue = &self.log.queue.name;
         let reason = self.set(|set| set.exception(offset).dead)??.reason;
         Some((
             Content::from_batch(batch, offset, queue)?,
-            Death { queue, reason, at_ms: self.handle.context.clock().stamp_ms() },
+            Death { queue, reason, at_ms: self.log.context.clock().stamp_ms() },
         ))
     }
 
     fn route(&self, batch: &Bytes, offset: i64) -> Vec<Arc<Queue>> {
         let Some((content, death)) = self.dead(batch, offset) else { return Vec::new() };
-        self.topology.route_letter(&self.handle.queue, &self.handle.rules(), &death, &content)
+        self.topology.route_dead_letter(&self.log.queue, &self.log.rules(), &death, &content)
     }
 
     /// Publishes a dead letter to targets of one kind that the outbox has no room for. A new leader may do so again.
     async fn publish(&self, batch: &Bytes, offset: i64, targets: &[Arc<Queue>]) {
         let Some(first) = targets.first() else { return };
-        let Some((batch, options)) = self.letter(batch, offset, first.partition_group) else { return };
+        let Some((batch, options)) = self.dead_letter(batch, offset, first.partition_group) else { return };
         let message = Message { batch, options, unconfirmed: true };
         let sent = targets.iter().map(async |target| {
             let publish = || self.gateway.publish_to(Permit::node(target.clone()), message.clone());

@@ -9,7 +9,7 @@ use model::stream::{Command, DeadlineCommand, Ephemeral, Rules, StreamRefusal, U
 use crate::delivery::components::LogComponents;
 use crate::delivery::page::packed;
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::{Handle, WAIT, extent_of};
+use crate::delivery::served_log::{POLL_TIMEOUT, ServedLog, extent_of};
 use crate::rpc::streams::{Call, CallError, CursorCall, CursorStart, Outcome};
 
 pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result<(Outcome, Vec<Bytes>)> {
@@ -17,10 +17,10 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
     check_serves(log, &call).await?;
 
     let outcome = match call {
-        Call::Read(span) => return stream.read_here(span).await.map(packed),
-        Call::Fetch(offsets) => return stream.fetch_here(&offsets).await.map(packed),
-        Call::Search(span, pattern) => return stream.search_here(span, &pattern).await.map(packed),
-        Call::Keyed { keys, with_values } => return Box::pin(stream.keyed_here(&keys, with_values)).await,
+        Call::Read(span) => return stream.read(span).await.map(packed),
+        Call::Fetch(offsets) => return stream.fetch(&offsets).await.map(packed),
+        Call::Search(span, pattern) => return stream.search(span, &pattern).await.map(packed),
+        Call::Keyed { keys, with_values } => return Box::pin(stream.find_keys(&keys, with_values)).await,
         Call::Reader(call) => return Box::pin(readers.serve_readers(call)).await,
         Call::Cursor(name, call) => return serve_consumer(components, &name, call).await,
         Call::AfterReceipts { name, receipts, call } => {
@@ -33,14 +33,14 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
         Call::Describe => {
             Outcome::Stream(log.confirmed(|machine| machine.stream().view(machine.stable_extent())).await?)
         }
-        Call::Usage => Outcome::Usage(Report(stream.usage_here().await?)),
+        Call::Usage => Outcome::Usage(Report(stream.usage().await?)),
         Call::Subjects { patterns, span } => {
             log.confirm().await?;
-            Outcome::Subjects(Report(index.subjects_here(&patterns, span).await?))
+            Outcome::Subjects(Report(index.count_subjects(&patterns, span).await?))
         }
-        Call::Cursors => return cursors_here(components).await,
+        Call::Cursors => return list_cursors(components).await,
         Call::Wait { cursor, seen } => {
-            cursor.iter().for_each(|name| consumers.note_use(name, WAIT));
+            cursor.iter().for_each(|name| consumers.note_use(name, POLL_TIMEOUT));
             stream.wait(cursor.as_deref(), seen).await?
         }
         Call::Seen(notice) => {
@@ -48,24 +48,24 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
             Outcome::Changed(0)
         }
 
-        Call::Lifetime(of) => stream.lifetime_here(of).await?,
+        Call::Lifetime(of) => stream.lifetime(of).await?,
         Call::Renew(renewal) => log.change(Command::Deadline(DeadlineCommand::Renew(renewal))).await?,
 
-        Call::Trim(trim) => stream.trim_here(trim).await?,
+        Call::Trim(trim) => stream.trim(trim).await?,
         Call::Remove(ids) => log.change(Command::Remove(stream.positions(&ids).await?)).await?,
         Call::Erase(records) => log.change(Command::Remove(records)).await?,
-        Call::Delete(ids, policy) => stream.delete_here(None, ids, policy).await?,
-        Call::PlanTrim(trim, policy) => stream.plan_trim_here(trim, policy).await?,
+        Call::Delete(ids, policy) => stream.delete(None, ids, policy).await?,
+        Call::PlanTrim(trim, policy) => stream.plan_trim(trim, policy).await?,
         Call::TrimStep(step) => log.change(Command::TrimStep(step)).await?,
-        Call::SetLast(last) => stream.set_last_here(last).await?,
-        Call::Open { name, token, from } => open_here(components, name, token, from, Rules::default()).await?,
-        Call::OpenWith { name, token, from, rules } => open_here(components, name, token, from, rules.0).await?,
+        Call::SetLast(last) => stream.set_last(last).await?,
+        Call::Open { name, token, from } => open_cursor(components, name, token, from, Rules::default()).await?,
+        Call::OpenWith { name, token, from, rules } => open_cursor(components, name, token, from, rules.0).await?,
     };
     Ok((outcome, Vec::new()))
 }
 
 /// Refuses what a closed, expired or loading log does not answer.
-async fn check_serves(log: &Handle, call: &Call) -> Result<()> {
+async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
     if !log.is_open() && !matches!(call, Call::Seen(_)) {
         return Err(CallError::Retry);
     }
@@ -93,7 +93,7 @@ async fn serve_consumer(components: &LogComponents, name: &str, call: CursorCall
 }
 
 /// The readers travel in the parts.
-async fn cursors_here(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>)> {
+async fn list_cursors(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>)> {
     let views = components.log.confirmed(|machine| {
         let stream = machine.stream();
         stream.cursors().map(|(_, cursor)| cursor.view(stream, extent_of(cursor, machine))).collect()
@@ -101,7 +101,7 @@ async fn cursors_here(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>
     Ok((Outcome::Cursors(Report(views.await?)), Box::pin(components.readers.reader_views()).await?))
 }
 
-async fn open_here(
+async fn open_cursor(
     components: &LogComponents,
     name: String,
     token: u64,

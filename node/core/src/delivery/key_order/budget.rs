@@ -18,16 +18,16 @@ pub(crate) type FullWindows = Arc<Mutex<BTreeMap<Option<CursorRef>, Vec<HotLine>
 
 /// The places in all windows of a node, and the further ones for delayed messages.
 #[derive(Default)]
-pub(crate) struct KeyPlaces {
+pub(crate) struct KeyBudget {
     known: Arc<AtomicUsize>,
     exempt: Arc<AtomicUsize>,
 }
 
-impl KeyPlaces {
-    pub(super) fn share(&self, full_windows: FullWindows, cursor: Option<CursorRef>) -> Share {
-        Share {
-            places: Portion { all: self.known.clone(), own: 0, max: KEY_WINDOWS_MAX },
-            exempt: Portion { all: self.exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
+impl KeyBudget {
+    pub(super) fn for_window(&self, full_windows: FullWindows, cursor: Option<CursorRef>) -> WindowBudget {
+        WindowBudget {
+            places: Reservation { all: self.known.clone(), own: 0, max: KEY_WINDOWS_MAX },
+            exempt: Reservation { all: self.exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
             cursor,
             full_windows,
             hot_lines: Vec::new(),
@@ -37,16 +37,16 @@ impl KeyPlaces {
 }
 
 /// One window's share of the node's budgets, and its entry among its log's full windows, until it is dropped.
-pub(crate) struct Share {
-    places: Portion,
-    exempt: Portion,
+pub(crate) struct WindowBudget {
+    places: Reservation,
+    exempt: Reservation,
     cursor: Option<CursorRef>,
     full_windows: FullWindows,
     hot_lines: Vec<HotLine>,
     counted_at: Option<Instant>,
 }
 
-impl Share {
+impl WindowBudget {
     /// Counts `messages` for this window, and returns how many the node has left.
     pub(crate) fn count(&mut self, messages: usize) -> usize {
         self.places.count(messages)
@@ -59,7 +59,7 @@ impl Share {
     }
 
     /// Tells operators whether the window is full, in a log that ends at `end`.
-    pub(crate) fn show(&mut self, window: &Window, end: i64) {
+    pub(crate) fn report_full(&mut self, window: &Window, end: i64) {
         if !window.is_full(end) {
             self.full_windows.lock().remove(&self.cursor);
             return;
@@ -72,20 +72,20 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for WindowBudget {
     fn drop(&mut self) {
         self.full_windows.lock().remove(&self.cursor);
     }
 }
 
 /// What one window takes of a budget of `max` places.
-struct Portion {
+struct Reservation {
     all: Arc<AtomicUsize>,
     own: usize,
     max: usize,
 }
 
-impl Portion {
+impl Reservation {
     /// Returns how many places are left.
     fn count(&mut self, messages: usize) -> usize {
         self.all.fetch_add(messages, Ordering::Relaxed);
@@ -95,7 +95,7 @@ impl Portion {
     }
 }
 
-impl Drop for Portion {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.count(0);
     }
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn windows_share_one_budget_and_give_it_back() {
         let all = Arc::new(AtomicUsize::new(0));
-        let [mut one, mut other] = [0, 0].map(|own| Portion { all: all.clone(), own, max: KEY_WINDOWS_MAX });
+        let [mut one, mut other] = [0, 0].map(|own| Reservation { all: all.clone(), own, max: KEY_WINDOWS_MAX });
         assert_eq!(one.count(KEY_WINDOWS_MAX - 10), 10);
         assert_eq!([other.count(64), other.count(4)], [0, 6]);
         drop(one);

@@ -9,18 +9,18 @@ use model::partition::{Extent, PartitionMachine};
 use model::stream::{Change, Command, Cursor, CursorRef, DeleteScope, Deletion, Id, Receipt, Take};
 use tokio::time::Instant;
 
-use super::budget::Share;
+use super::budget::WindowBudget;
 use crate::delivery::proposals::Result;
-use crate::delivery::records::Visible;
-use crate::delivery::served_log::{Handle, extent_of};
+use crate::delivery::records::Visibility;
+use crate::delivery::served_log::{ServedLog, extent_of};
 use crate::rpc::streams::CallError;
 
 /// A window that no take has used for this long returns its share of the node's budget.
-pub(crate) const UNUSED: Duration = Duration::from_secs(60);
+pub(crate) const WINDOW_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The windows of a log's ordered cursors, within one term, each with the time of its last take.
 #[derive(Default)]
-pub(crate) struct Windows(BTreeMap<CursorRef, (Window, Share, Instant)>);
+pub(crate) struct Windows(BTreeMap<CursorRef, (Window, WindowBudget, Instant)>);
 
 impl Windows {
     pub(crate) fn is_empty(&self) -> bool {
@@ -32,7 +32,7 @@ impl Windows {
     }
 
     pub(crate) fn drop_unused(&mut self) {
-        self.0.retain(|_, (.., used)| used.elapsed() < UNUSED);
+        self.0.retain(|_, (.., used)| used.elapsed() < WINDOW_IDLE_TIMEOUT);
     }
 
     /// `None` unless the cursor is ordered, and [`Self::read_ahead`] has made its window.
@@ -41,55 +41,55 @@ impl Windows {
     }
 
     /// Reads further keys once, if the cursor is ordered and has fewer than `count` free messages.
-    pub(crate) async fn read_ahead(&mut self, handle: &Handle, which: CursorRef, count: usize) -> Result<()> {
-        let next = handle.named(which, |cursor, machine| {
+    pub(crate) async fn read_ahead(&mut self, log: &ServedLog, which: CursorRef, count: usize) -> Result<()> {
+        let next = log.with_cursor(which, |cursor, machine| {
             let by = cursor.rules().ordered_by.as_ref()?;
             let owned = || cursor.owners(None, Id::ZERO).map(|(_, owner)| owner.offset);
-            let new = || (Window::new(owned()), handle.key_share(Some(which)), Instant::now());
-            let (window, share, used) = self.0.entry(which).or_insert_with(new);
+            let new = || (Window::new(owned()), log.window_budget(Some(which)), Instant::now());
+            let (window, budget, used) = self.0.entry(which).or_insert_with(new);
             *used = Instant::now();
 
             let is_short = free(window, cursor, machine, count).len() < count;
             // A message that waits for its retry is pending.
-            share.exempt(window, cursor.owned_count());
-            window.allow(share.count(window.size()));
+            budget.exempt(window, cursor.owned_count());
+            window.allow(budget.count(window.size()));
             let can_read = window.can_read(extent_of(cursor, machine).next);
             let wanted = (is_short && can_read).then(|| wanted(window, cursor, machine))?;
-            share.count(window.size() + wanted.offsets.len());
-            Some((Visible::of(cursor), by.clone(), wanted))
+            budget.count(window.size() + wanted.offsets.len());
+            Some((Visibility::of(cursor), by.clone(), wanted))
         })?;
 
         if let Some(((visible, by, wanted), window)) = next.zip(self.of(which)) {
-            window.learn(handle.read_keys(visible, &by, wanted).await.map_err(|_| CallError::Retry)?);
+            window.learn(log.read_keys(visible, &by, wanted).await.map_err(|_| CallError::Retry)?);
         }
         Ok(())
     }
 
     /// Tells operators which windows are full after a turn.
-    pub(crate) fn show(&mut self, handle: &Handle) {
-        for (which, (window, share, _)) in &mut self.0 {
-            let _closed = handle.named(*which, |cursor, machine| {
+    pub(crate) fn report_full(&mut self, log: &ServedLog) {
+        for (which, (window, budget, _)) in &mut self.0 {
+            let _closed = log.with_cursor(*which, |cursor, machine| {
                 let end = extent_of(cursor, machine).next;
                 // A window lets acknowledged messages go only when it is asked for a free one.
                 if window.is_full(end) {
                     free(window, cursor, machine, 1);
-                    share.exempt(window, cursor.owned_count());
+                    budget.exempt(window, cursor.owned_count());
                 }
-                share.show(window, end);
+                budget.report_full(window, end);
             });
         }
     }
 
     /// Notes what a command is about to change. The next plan asks the cursor what has come of it.
-    pub(crate) fn expect(&mut self, handle: &Handle, command: &Command) {
+    pub(crate) fn note_command(&mut self, log: &ServedLog, command: &Command) {
         match command {
-            Command::Change(which, change) => self.expect_change(handle, *which, change),
+            Command::Change(which, change) => self.expect_change(log, *which, change),
             Command::Remove(positions) => {
                 for (window, ..) in self.0.values_mut() {
                     positions.iter().for_each(|removed| window.touch(removed.offset, removed.offset + 1));
                 }
             }
-            Command::Delete(deletion) => self.expect_deletion(handle, deletion),
+            Command::Delete(deletion) => self.expect_deletion(log, deletion),
             Command::TrimStep(step) => {
                 for (from, to) in step.ranges.within(i64::MAX).unwrap_or_default() {
                     self.0.values_mut().for_each(|(window, ..)| window.touch(from, to));
@@ -110,25 +110,26 @@ impl Windows {
     }
 
     /// A deleted record may be unread in a window, and a dropped message may be pending without its record.
-    fn expect_deletion(&mut self, handle: &Handle, deletion: &Deletion) {
+    fn expect_deletion(&mut self, log: &ServedLog, deletion: &Deletion) {
         for (which, (window, ..)) in &mut self.0 {
-            touch_pending(window, handle, *which, &deletion.ids);
+            touch_pending(window, log, *which, &deletion.ids);
             match &deletion.scope {
                 DeleteScope::Records(found) => found.iter().for_each(|one| window.touch(one.offset, one.offset + 1)),
-                DeleteScope::Pending(acknowledging) => touch_pending(window, handle, *acknowledging, &deletion.ids),
+                DeleteScope::Pending(acknowledging) => touch_pending(window, log, *acknowledging, &deletion.ids),
             }
         }
     }
 
-    fn expect_change(&mut self, handle: &Handle, which: CursorRef, change: &Change) {
+    fn expect_change(&mut self, log: &ServedLog, which: CursorRef, change: &Change) {
         let Some(window) = self.of(which) else { return };
         match change {
-            Change::Accept(ids) => touch_pending(window, handle, which, ids),
+            Change::Accept(ids) => touch_pending(window, log, which, ids),
             Change::Claim(claim) if !claim.terms.force => {
                 claim.messages.iter().for_each(|one| window.touch(one.offset, one.offset + 1));
             }
             Change::Settle(receipts) => {
-                let is_cumulative = handle.named(which, |cursor, _| cursor.leases().is_some_and(|it| it.is_cumulative));
+                let is_cumulative =
+                    log.with_cursor(which, |cursor, _| cursor.leases().is_some_and(|it| it.is_cumulative));
                 for Receipt { offset, .. } in receipts {
                     window.touch(if is_cumulative == Ok(false) { *offset } else { 0 }, offset.saturating_add(1));
                 }
@@ -161,8 +162,8 @@ impl Windows {
     }
 }
 
-fn touch_pending(window: &mut Window, handle: &Handle, which: CursorRef, ids: &[Id]) {
-    let _closed = handle.named(which, |cursor, _| {
+fn touch_pending(window: &mut Window, log: &ServedLog, which: CursorRef, ids: &[Id]) {
+    let _closed = log.with_cursor(which, |cursor, _| {
         ids.iter().filter_map(|id| cursor.owner(*id)).for_each(|owner| window.touch(owner.offset, owner.offset + 1));
     });
 }

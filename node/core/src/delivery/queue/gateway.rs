@@ -26,9 +26,9 @@ use crate::rpc::queues::{QueueCounts, Request, Response};
 /// How long a publish with a confirm waits for a leader, and any publish for the leader's response.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long other client requests wait for the leader.
-pub(crate) const ANSWER: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the image may take to reach a live node.
-pub(crate) const METADATA_LAG_MAX: Duration = Duration::from_millis(500);
+pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A partition and a queue that comes to live in it have a link each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +84,7 @@ impl QueueGateway {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
                 // A publish that failed because its queue was deleted reports the deletion.
-                Err(PublishError::Unavailable(_)) if context.is_deleted_within(&queue, METADATA_LAG_MAX).await => {
+                Err(PublishError::Unavailable(_)) if context.is_deleted_within(&queue, METADATA_TIMEOUT).await => {
                     Err(PublishError::NotFound)
                 }
                 published => published,
@@ -112,7 +112,7 @@ impl QueueGateway {
             joined.await.map_err(|_dropped| ConsumeError::NotFound)??;
             Ok(subscription)
         };
-        timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
+        timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
     }
 
     /// One message, if one is ready.
@@ -125,7 +125,7 @@ impl QueueGateway {
             let got = got.await.map_err(|_dropped| ConsumeError::NotFound)??;
             Ok(got.map(|(delivered, remaining)| GetResult { delivered, remaining, subscription }))
         };
-        timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
+        timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
     }
 
     /// Drops the ready messages and returns their number.
@@ -172,7 +172,7 @@ impl QueueGateway {
 
             let mut pauses = BACKOFF;
             loop {
-                if self.0.context.is_over(queue) {
+                if self.0.context.is_deleted(queue) {
                     return Err(ConsumeError::NotFound);
                 }
                 if let Some(leader) = self.0.context.router.leader(queue.partition_group).node
@@ -188,7 +188,7 @@ impl QueueGateway {
                 tokio::time::sleep(pauses.take()).await;
             }
         };
-        timeout(ANSWER, answered).await.unwrap_or_else(|_elapsed| Err(late()))
+        timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
     }
 
     /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node
@@ -222,7 +222,7 @@ impl QueueGateway {
         for is_partition in [false, true] {
             let key = LinkKey { group, is_partition };
             let link = self.0.links.lock().get(&key).cloned();
-            if let Some(link) = link.filter(|link| self.0.context.is_over(link.queue())) {
+            if let Some(link) = link.filter(|link| self.0.context.is_deleted(link.queue())) {
                 self.0.links.lock().remove(&key);
                 link.end("the queue was deleted");
             }
@@ -241,6 +241,6 @@ pub fn require_cursor(queue: &Queue) -> Result<(), ConsumeError> {
     if queue.is_stream() { Err(ConsumeError::Stream) } else { Ok(()) }
 }
 
-pub(crate) fn late() -> ConsumeError {
+pub(crate) fn timeout_error() -> ConsumeError {
     ConsumeError::Unavailable("the queue has no leader, or its leader did not respond in time".to_owned())
 }

@@ -7,9 +7,9 @@ use model::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
-use super::leader::recent::Recent;
-use super::leader::shown::{Length, Meter, Shown};
-use super::standing::{Places, Standings};
+use super::leader::recent_appends::RecentAppends;
+use super::leader::stats::{LeaderStats, Length, Meter};
+use super::sync_state::{Ranks, SyncStates};
 use crate::rpc::queues::{Attachment, ConsumerState, Response, Settled};
 use crate::rpc::tools::QueueCursorView;
 
@@ -21,15 +21,15 @@ pub(crate) struct QueueHandle {
     /// Held while messages are appended to a queue that refuses beyond its limit, so that the length stays true.
     pub admitting: tokio::sync::Mutex<()>,
     /// What earlier leaders appended last.
-    recent: Mutex<Arc<Recent>>,
-    shown: Mutex<Shown>,
+    recent: Mutex<Arc<RecentAppends>>,
+    stats: Mutex<LeaderStats>,
     meter: Mutex<Meter>,
 }
 
 pub(crate) type ReplySender = oneshot::Sender<Response>;
 
 /// A gateway's report of its consumers: [`crate::rpc::queues::Request::SyncConsumers`] with its part.
-pub(crate) struct Synced {
+pub(crate) struct ConsumerSync {
     pub from: NodeId,
     pub attachment: Attachment,
     /// `consumers` is the gateway's full list.
@@ -37,13 +37,13 @@ pub(crate) struct Synced {
     pub consumers: Vec<ConsumerState>,
     pub gone: Vec<u64>,
     /// Empty if the gateway is a released build.
-    pub standings: Standings,
+    pub sync_states: SyncStates,
 }
 
 pub(crate) enum Command {
     SyncConsumers {
-        synced: Synced,
-        admitted: oneshot::Sender<Places>,
+        synced: ConsumerSync,
+        admitted: oneshot::Sender<Ranks>,
         responder: ReplySender,
     },
     Settle {
@@ -93,18 +93,18 @@ impl QueueHandle {
             commands,
             admitting: tokio::sync::Mutex::default(),
             recent: Mutex::default(),
-            shown: Mutex::default(),
+            stats: Mutex::default(),
             meter: Mutex::default(),
         };
         (handle, taken)
     }
 
-    pub fn remember(&self, recent: Recent) {
+    pub fn remember(&self, recent: RecentAppends) {
         *self.recent.lock() = Arc::new(recent);
     }
 
     /// The marks of earlier leaders' last appends; empty once no gateway can resend them.
-    pub fn recent(&self) -> Arc<Recent> {
+    pub fn recent(&self) -> Arc<RecentAppends> {
         let mut recent = self.recent.lock();
         if recent.is_over() {
             *recent = Arc::default();
@@ -150,8 +150,8 @@ impl QueueHandle {
     }
 
     /// The statistics that only the loop knows, as of its last turn.
-    pub fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.shown.lock()
+    pub fn stats(&self) -> MutexGuard<'_, LeaderStats> {
+        self.stats.lock()
     }
 
     pub fn meter(&self) -> MutexGuard<'_, Meter> {

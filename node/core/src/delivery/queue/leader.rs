@@ -2,28 +2,28 @@
 //! one entry. Lives as long as the replica, and acts while the replica leads. For a stream it only opens the log.
 //! Bounded: commands by `COMMANDS_MAX`,
 //! deliveries by credit. Only the replicated cursor decides the state of a message.
-mod ahead;
 pub(crate) mod append;
-mod checked;
+mod auto_delete;
+mod body_sizes;
 mod commands;
 mod cursor_config;
+mod dead_letters;
 mod deliver;
 mod deliveries;
 mod discovery;
 mod length;
-mod letters;
+mod look_ahead;
+mod offset_check;
 mod peek;
 mod pending;
 mod push;
-pub(crate) mod recent;
+pub(crate) mod recent_appends;
 mod role;
-pub(crate) mod shown;
-mod sizes;
-mod strays;
+mod silent_nodes;
+pub(crate) mod stats;
 #[cfg(test)]
 mod tests;
 mod timers;
-mod unused;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,22 +38,22 @@ use model::limits::{CURSOR_BYTES_FAILED, QUEUE_MS_MAX};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use self::ahead::LookAhead;
-use self::checked::Checked;
+use self::auto_delete::Usage;
+use self::body_sizes::BodySizes;
 use self::deliveries::Deliveries;
 use self::discovery::ConsumerDiscovery;
 use self::length::Counting;
+use self::look_ahead::LookAhead;
+use self::offset_check::OffsetCheck;
 use self::pending::{Decided, InFlight, PendingCommit};
 use self::push::Pushed;
-use self::recent::Recent;
-use self::sizes::Sizes;
-use self::timers::{GATEWAY_CHECK, Timers};
-use self::unused::Usage;
+use self::recent_appends::RecentAppends;
+use self::timers::{GATEWAY_CHECK_INTERVAL, Timers};
 use super::gateway::QueueGateway;
 use super::now::Now;
 use crate::delivery::dead_letters::Round;
-use crate::delivery::queue::handle::{Command, ReplySender, Synced};
-use crate::delivery::served_log::{CURSOR, Handle};
+use crate::delivery::queue::handle::{Command, ConsumerSync, ReplySender};
+use crate::delivery::served_log::{CURSOR, ServedLog};
 use crate::delivery::{Topology, proposals};
 use crate::router::Liveness;
 
@@ -62,7 +62,7 @@ const TURN_MAX: usize = 4_096;
 /// By default a delivery lasts as long as its consumer: Celery holds tasks for days.
 const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
 /// The pause after a failed proposal.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// What the other components of a log do when its leadership changes.
 pub(crate) trait LeadershipHooks: Send + Sync {
@@ -70,7 +70,7 @@ pub(crate) trait LeadershipHooks: Send + Sync {
     fn reset_caches(&self);
 
     /// Commits the stream's rules to the log, if the image has newer rules. A new leader does this before it opens.
-    fn give_rules(&self) -> BoxFuture<'_, proposals::Result<()>>;
+    fn commit_rules(&self) -> BoxFuture<'_, proposals::Result<()>>;
 }
 
 /// The other components that the loop calls.
@@ -82,7 +82,7 @@ struct Services {
 
 pub(crate) struct Leader {
     services: Services,
-    handle: Arc<Handle>,
+    log: Arc<ServedLog>,
     /// The Raft term that `deliveries` belongs to.
     term: u64,
     /// This node leads in `term` and knows all committed entries.
@@ -105,12 +105,12 @@ pub(crate) struct Leader {
 #[derive(Default)]
 struct Background {
     pushes: FuturesUnordered<BoxFuture<'static, Pushed>>,
-    letters: Option<BoxFuture<'static, Round>>,
+    dead_letters: Option<BoxFuture<'static, Round>>,
     /// The read of the log's tail after a takeover. The queue opens only when it is done.
-    recent: Option<BoxFuture<'static, Recent>>,
+    recent: Option<BoxFuture<'static, RecentAppends>>,
     /// Only while a queue with order by key delivers.
     ahead: Option<LookAhead>,
-    checked: Checked,
+    checked: OffsetCheck,
     /// A get that waits for keys or for a check. Later commands wait behind it, since one of them may end its consumer.
     get: Option<Command>,
     deletion: Option<BoxFuture<'static, ()>>,
@@ -120,12 +120,12 @@ impl Leader {
     pub(crate) fn new(
         gateway: QueueGateway,
         topology: Arc<dyn Topology>,
-        handle: Arc<Handle>,
+        log: Arc<ServedLog>,
         hooks: Arc<dyn LeadershipHooks>,
     ) -> Self {
         Self {
             services: Services { gateway, topology, hooks },
-            handle,
+            log,
             term: 0,
             leads: false,
             deliveries: Deliveries::new(0, &Arguments::default()),
@@ -143,10 +143,10 @@ impl Leader {
 
     /// Serves until the raft is gone.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let raft = self.handle.local.raft().clone();
+        let raft = self.log.local.raft().clone();
         let mut status = raft.status();
         let mut applied = raft.applied();
-        let mut rules = self.handle.watch_rules();
+        let mut rules = self.log.watch_rules();
         loop {
             self.follow_role();
             // Read the clock once: a message that comes due between two readings would get no timer.
@@ -160,22 +160,22 @@ impl Leader {
                 changed = status.changed() => if changed.is_err() { break },
                 decided = pending::decided(&mut self.in_flight) => self.decided(decided),
                 Some(pushed) = self.background.pushes.next() => self.pushed(pushed),
-                round = letters::ended(&mut self.background.letters) => self.letters_sent(round),
-                recent = recent::was_read(&mut self.background.recent) => self.handle.of_queue.remember(recent),
-                () = Sizes::measured(&mut self.counting.sizes) => {}
-                read = ahead::was_read(&mut self.background.ahead) => {
+                round = dead_letters::ended(&mut self.background.dead_letters) => self.dead_letters_sent(round),
+                recent = recent_appends::was_read(&mut self.background.recent) => self.log.queue_loop.remember(recent),
+                () = BodySizes::measured(&mut self.counting.sizes) => {}
+                read = look_ahead::was_read(&mut self.background.ahead) => {
                     self.learn_keys(read);
                     self.resume_get(&mut commands);
                 }
                 () = self.background.checked.progressed() => self.resume_get(&mut commands),
-                () = unused::replaced(&mut self.background.deletion) => self.restart(),
+                () = auto_delete::replaced(&mut self.background.deletion) => self.restart(),
                 Some(()) = self.discovery.answered() => {}
-                Ok(()) = rules.changed() => self.deliveries.follow(&self.handle.rules()),
+                Ok(()) = rules.changed() => self.deliveries.set_rules(&self.log.rules()),
                 command = commands.recv(), if takes_commands => match command {
                     Some(command) => self.take_batch(command, &mut commands),
                     None => break,
                 },
-                changed = applied.changed(), if self.handle.local.role().leads => if changed.is_err() { break },
+                changed = applied.changed(), if self.log.local.role().leads => if changed.is_err() { break },
                 () = sleep_until(wake.unwrap_or(self.timers.used)), if wake.is_some() => {}
             }
         }
@@ -183,7 +183,7 @@ impl Leader {
     }
 
     fn now(&self) -> Now {
-        self.handle.context.queue_now()
+        self.log.context.queue_now()
     }
 
     fn deadline(&self, now: Now) -> i64 {
@@ -191,47 +191,47 @@ impl Leader {
     }
 
     fn timeout_ms(&self) -> i64 {
-        self.handle.rules().consumer_timeout_ms.unwrap_or(CONSUMER_TIMEOUT_MS)
+        self.log.rules().consumer_timeout_ms.unwrap_or(CONSUMER_TIMEOUT_MS)
     }
 
     /// Publishes the loop's statistics in the handle.
-    fn show(&self) {
-        *self.handle.of_queue.shown() = self.deliveries.shown(self.timeout_ms());
+    fn publish_stats(&self) {
+        *self.log.queue_loop.stats() = self.deliveries.stats(self.timeout_ms());
     }
 
     fn is_open(&self) -> bool {
-        self.handle.open.load(Ordering::Relaxed)
+        self.log.open.load(Ordering::Relaxed)
     }
 
     /// Whether delivery must wait, because gateways may still claim an earlier leader's deliveries, or report the
     /// single active consumer.
     fn holds_back(&self) -> bool {
-        !self.discovery.is_over() && (self.has_old() || self.handle.rules().single_active_consumer)
+        !self.discovery.is_over() && (self.has_old() || self.log.rules().single_active_consumer)
     }
 
     fn has_old(&self) -> bool {
-        self.handle.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
+        self.log.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
     }
 
     /// Does the work that the cursor's state and the timers make due.
     fn turn(&mut self, now: Now) {
-        if self.leads && self.is_open() && self.handle.queue.is_stream() {
+        if self.leads && self.is_open() && self.log.queue.is_stream() {
             self.forget_sources();
         } else if self.leads && self.is_open() {
             self.check_discovery();
             self.check_gateways();
             self.measure();
             let commands_first = !self.has_waiting_get();
-            let is_offered = self.keep_rules(now, commands_first);
+            let is_offered = self.deliver_and_enforce(now, commands_first);
             self.look_ahead(now);
             self.end_if_unused();
             self.push();
-            self.send_letters();
+            self.send_dead_letters();
             self.forget_sources();
-            self.show();
+            self.publish_stats();
             // A count must not include what the next turn ends.
-            if is_offered || !self.handle.of_queue.has_commands() {
-                self.answer_questions(now, is_offered);
+            if is_offered || !self.log.queue_loop.has_commands() {
+                self.answer_length_requests(now, is_offered);
             }
         }
         self.propose();
@@ -239,7 +239,7 @@ impl Leader {
 
     fn push(&mut self) {
         for push in self.deliveries.pushes() {
-            self.background.pushes.push(Box::pin(push::run(self.handle.clone(), push)));
+            self.background.pushes.push(Box::pin(push::run(self.log.clone(), push)));
         }
     }
 
@@ -253,7 +253,7 @@ impl Leader {
             push::Outcome::Taken => self.deliveries.pushed(to, attachment, left),
             push::Outcome::Stale => self.deliveries.drop_stale(to, attachment),
             push::Outcome::Lost(push) if self.deliveries.attachment(to) == Some(attachment) => {
-                self.background.pushes.push(Box::pin(push::again(self.handle.clone(), *push)));
+                self.background.pushes.push(Box::pin(push::again(self.log.clone(), *push)));
             }
             push::Outcome::Lost(_) => {}
         }
@@ -261,34 +261,34 @@ impl Leader {
 
     /// Gives up on the nodes that did not report their consumers in time.
     fn check_discovery(&mut self) {
-        let missed = self.discovery.overdue(&self.handle.context.router);
+        let missed = self.discovery.overdue(&self.log.context.router);
         if missed.is_empty() {
             return;
         }
         if self.has_old() {
             tracing::warn!(
-                queue = self.handle.queue.name,
+                queue = self.log.queue.name,
                 ?missed,
                 "some nodes did not report their consumers in time; redelivering the unacknowledged messages of \
                  those consumers"
             );
         }
-        self.handle.cursor(|cursor| self.deliveries.missed(cursor, missed));
+        self.log.cursor(|cursor| self.deliveries.missed(cursor, missed));
     }
 
     /// Drops the gateways that are dead or silent.
     fn check_gateways(&mut self) {
-        let me = self.handle.context.node_id();
-        if !self.deliveries.has_remote(me) || self.timers.gateways_checked.elapsed() < GATEWAY_CHECK {
+        let me = self.log.context.node_id();
+        if !self.deliveries.has_remote(me) || self.timers.gateways_checked.elapsed() < GATEWAY_CHECK_INTERVAL {
             return;
         }
         self.timers.gateways_checked = Instant::now();
 
-        let router = &self.handle.context.router;
+        let router = &self.log.context.router;
         let boot = |node| if node == me { Some(0) } else { router.hears(node) };
         for node in self.deliveries.check_gateways(boot, |node| router.liveness(node) == Liveness::Ended) {
             tracing::warn!(
-                queue = self.handle.queue.name,
+                queue = self.log.queue.name,
                 node = node.0,
                 "a node is not responding; redelivering the unacknowledged messages of its consumers"
             );
@@ -306,7 +306,7 @@ impl Leader {
         {
             self.pending.open(config);
         }
-        self.handle.cursor(|cursor| {
+        self.log.cursor(|cursor| {
             self.pending.take_from(&mut self.deferred, || cursor.room().min(TURN_MAX));
             if self.pending.settles(pending::needs_note) && cursor.bytes() >= CURSOR_BYTES_FAILED {
                 self.pending.forgive();
@@ -316,10 +316,10 @@ impl Leader {
             return;
         }
 
-        let end = self.handle.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
+        let end = self.log.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
         let keep = if self.pending.purges() { self.deliveries.dispatch().taken() } else { Ranges::default() };
         let pending = std::mem::take(&mut self.pending);
-        let (in_flight, rest) = pending.propose(self.handle.local.raft(), self.handle.context.clock().now(), end, keep);
+        let (in_flight, rest) = pending.propose(self.log.local.raft(), self.log.context.clock().now(), end, keep);
         self.in_flight = Some(in_flight);
         self.pending = rest;
     }
@@ -329,7 +329,7 @@ impl Leader {
         match decided {
             Decided::Committed { ranges, rewind, has_changes, refused, strained } => {
                 if strained {
-                    self.timers.letters_at = Instant::now() + self.timers.letters_pauses.longest();
+                    self.timers.dead_letters_at = Instant::now() + self.timers.dead_letter_backoff.longest();
                 }
                 self.deferred.append(refused);
                 self.applied(ranges);
@@ -344,8 +344,8 @@ impl Leader {
             }
             Decided::Failed(pending, why) => {
                 self.pending.put_back(pending);
-                self.timers.propose_at = Instant::now() + AGAIN;
-                let group = self.handle.local.group().0;
+                self.timers.propose_at = Instant::now() + RETRY_DELAY;
+                let group = self.log.local.group().0;
                 tracing::debug!(group, %why, "failed to commit the acknowledgements of a queue; retrying");
             }
         }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::access::{Permit, Read};
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::stream::gateway::{StreamError, StreamGateway, unexpected};
-use crate::delivery::{ByteLimit, Delivery, Leased, NamedCursor, Page, StreamHandle, TakeRequest};
+use crate::delivery::{ByteLimit, DeliveryNumbers, Leased, NamedCursor, Page, StreamHandle, TakeRequest};
 use crate::rpc::streams::{Call, Outcome, ReaderCall, ReaderNote, ReadersMark};
 use watchers::{KnownReader, Watcher, Watchers};
 
@@ -36,7 +36,7 @@ struct Inner {
 #[derive(Default)]
 struct WatchedLog {
     watchers: Mutex<Watchers>,
-    has_untold: Notify,
+    has_unreported: Notify,
 }
 
 /// A client's use of a reader. The leader hears of its end.
@@ -52,13 +52,13 @@ pub struct ReaderPull {
     token: u64,
     /// The sequence after which the reader has nothing left, if its page ends the log.
     drained_at: Option<u64>,
-    _turn: OwnedMutexGuard<()>,
+    _pull_lock: OwnedMutexGuard<()>,
 }
 
 impl WatchedLog {
     fn tell(&self, which: &ReaderRef) {
-        self.watchers.lock().untold.insert(which.clone());
-        self.has_untold.notify_one();
+        self.watchers.lock().unreported.insert(which.clone());
+        self.has_unreported.notify_one();
     }
 }
 
@@ -69,7 +69,7 @@ impl Drop for Use {
 }
 
 impl ReaderPull {
-    pub fn note_sent(&self, offset: i64, delivery: Delivery) {
+    pub fn note_sent(&self, offset: i64, delivery: DeliveryNumbers) {
         self.used.watcher.progress.lock().sent = Delivered { sequence: delivery.sequence, next: offset + 1 };
     }
 }
@@ -119,8 +119,8 @@ impl ReaderGateway {
         fit: ByteLimit,
     ) -> Result<(Page, Leased, ReaderPull), StreamError> {
         let used = self.use_reader(&cursor.stream, reader);
-        let turn = used.watcher.turn.clone().lock_owned().await;
-        let mut pull = ReaderPull { used, token: rand::random(), drained_at: None, _turn: turn };
+        let pull_lock = used.watcher.pull_lock.clone().lock_owned().await;
+        let mut pull = ReaderPull { used, token: rand::random(), drained_at: None, _pull_lock: pull_lock };
 
         pull.used.watcher.has_news.send_replace(false);
         let note = ReaderNote { token: pull.token, ..pull.used.watcher.note() };
@@ -170,7 +170,7 @@ impl ReaderGateway {
     async fn send_notes(&self, stream: &StreamHandle, log: &WatchedLog) {
         let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
         loop {
-            let _or_time_to_sweep = timeout_at(sweep_at, log.has_untold.notified()).await;
+            let _or_time_to_sweep = timeout_at(sweep_at, log.has_unreported.notified()).await;
             if Instant::now() >= sweep_at {
                 if !self.sweep(stream.group(), log) {
                     return;
@@ -206,8 +206,8 @@ impl ReaderGateway {
                 Ok((Outcome::News(news), _)) => {
                     let mut watchers = log.watchers.lock();
                     if seen.replace(news.seen).is_some_and(|before| before.epoch != news.seen.epoch) {
-                        watchers.retell_all();
-                        log.has_untold.notify_one();
+                        watchers.report_all();
+                        log.has_unreported.notify_one();
                     }
                     watchers.wake(&news);
                 }

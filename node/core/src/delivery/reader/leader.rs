@@ -1,10 +1,10 @@
 //! Answers the calls for the readers of a log that is led here. Invariant: a pull, a wait and a description write
 //! nothing, and a pull that is repeated reads from the same place.
+mod backlog;
 mod describe;
 mod lifecycle;
 mod pull;
-mod roster;
-mod unread;
+mod table;
 mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,38 +18,38 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::Handle;
+use crate::delivery::served_log::ServedLog;
 use crate::delivery::stream::leader::StreamLeader;
 use crate::delivery::subject_index::SubjectIndex;
 use crate::rpc::streams::{CallError, CursorCall, Outcome, PullError, ReaderCall};
 use crate::rpc::subjects::Interest;
-use roster::{LiveReader, Roster};
+use table::{LiveReader, ReaderTable};
 
-pub(crate) use roster::OFFER_PARTS;
+pub(crate) use table::OFFER_PARTS;
 
 /// Serves the readers of one log on its leader.
 pub(crate) struct ReaderLeader {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
     stream: Arc<StreamLeader>,
-    roster: Mutex<Roster>,
+    table: Mutex<ReaderTable>,
     /// Notified when a gateway has told what it has sent of a reader.
     has_notes: Notify,
 }
 
 impl ReaderLeader {
-    pub(crate) fn new(log: Arc<Handle>, index: Arc<SubjectIndex>, stream: Arc<StreamLeader>) -> Self {
-        Self { log, index, stream, roster: Mutex::default(), has_notes: Notify::new() }
+    pub(crate) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>, stream: Arc<StreamLeader>) -> Self {
+        Self { log, index, stream, table: Mutex::default(), has_notes: Notify::new() }
     }
 
     pub(crate) async fn serve_readers(&self, call: ReaderCall) -> Result<(Outcome, Vec<Bytes>)> {
         let outcome = match call {
-            ReaderCall::Pull { note, take, fit } => return self.pull_reader_here(note, take, fit).await,
+            ReaderCall::Pull { note, take, fit } => return self.pull(note, take, fit).await,
             ReaderCall::Open { .. } if self.log.context.image().require(Level::V5).is_err() => {
                 return Err(CallError::Retry);
             }
             ReaderCall::Open { name, token, from, lasts_below, rules } => {
-                self.open_reader_here(Reader { name, generation: 0, token, rules: rules.0, lasts_below }, from).await?
+                self.open(Reader { name, generation: 0, token, rules: rules.0, lasts_below }, from).await?
             }
             ReaderCall::Note(notes) => {
                 let now_ms = self.log.wall_ms();
@@ -104,7 +104,7 @@ impl ReaderLeader {
                 return Ok(None);
             }
 
-            CursorCall::Pull { .. } | CursorCall::PullInLine { .. } | CursorCall::AwaitTurns { .. } => {
+            CursorCall::Pull { .. } | CursorCall::PullOrWait { .. } | CursorCall::AwaitWakeUps { .. } => {
                 return Err(PullError::Reconfigured.into());
             }
             CursorCall::Settle(_) | CursorCall::SettleGeneration { .. } => {
@@ -113,7 +113,7 @@ impl ReaderLeader {
             }
             CursorCall::GiveBack(_) | CursorCall::Revive(_) | CursorCall::Leave { .. } => Outcome::Changed(0),
             CursorCall::Take { .. }
-            | CursorCall::TakeInLine { .. }
+            | CursorCall::TakeOrWait { .. }
             | CursorCall::Claim { .. }
             | CursorCall::Accept(_)
             | CursorCall::AcceptAndDelete(..)
@@ -128,43 +128,43 @@ impl ReaderLeader {
         self.log.machine(|machine| machine.stream().reader(name).map(|(reader, _)| reader.which()))
     }
 
-    pub(crate) fn follow_reader(&self, which: &ReaderRef) -> Result<()> {
+    pub(crate) fn sync_reader(&self, which: &ReaderRef) -> Result<()> {
         self.with_reader(which, |_| ()).map(drop)
     }
 
     /// The offers of the readers that push, in up to `OFFER_PARTS` parts.
     pub(crate) fn offers(&self) -> BTreeMap<u8, Arc<BTreeSet<Interest>>> {
-        self.roster().offers.clone()
+        self.table().offers.clone()
     }
 
     /// Forgets all reader state that is not in the log.
     pub(crate) fn clear(&self) {
-        *self.roster.lock() = Roster::default();
+        *self.table.lock() = ReaderTable::default();
     }
 
     /// Each term begins with an empty roster. Never call this while the machine is read.
-    fn roster(&self) -> MutexGuard<'_, Roster> {
+    fn table(&self) -> MutexGuard<'_, ReaderTable> {
         let term = self.log.local.raft().status_now().term;
-        let mut roster = self.roster.lock();
-        if roster.term < term {
-            *roster = Roster::of_term(term);
+        let mut table = self.table.lock();
+        if table.term < term {
+            *table = ReaderTable::of_term(term);
         }
-        roster
+        table
     }
 
     /// Brings the roster up to date with the log for one reader, and changes it there. `None` if it has ended.
     fn with_reader<R>(&self, which: &ReaderRef, change: impl FnOnce(&mut LiveReader) -> R) -> Result<Option<R>> {
-        let mut roster = self.roster();
+        let mut table = self.table();
         let has_changed = self.log.machine(|machine| match machine.stream().reader_at(which) {
-            Some(_) if roster.live.contains_key(which) => false,
+            Some(_) if table.live.contains_key(which) => false,
             Some((reader, committed)) => {
-                roster.insert(which.clone(), LiveReader::new(reader, committed, self.offer_of(reader)));
+                table.insert(which.clone(), LiveReader::new(reader, committed, self.offer_of(reader)));
                 true
             }
-            None => roster.remove(which),
+            None => table.remove(which),
         })?;
 
-        let live = roster.live.get_mut(which);
+        let live = table.live.get_mut(which);
         if has_changed {
             self.log.needs_maintenance.notify_one();
             if live.is_none() {

@@ -76,7 +76,7 @@ impl DeliveryReports {
         active.retain(|consumer| of.is_none_or(|of| of == consumer.log));
 
         let mut locals = self.context.router.locals();
-        locals.retain(|local| of.is_none_or(|of| of == local.group()) && self.context.speaks_for(local));
+        locals.retain(|local| of.is_none_or(|of| of == local.group()) && self.context.is_leader_of(local));
         for local in locals {
             let ids = local.raft().partition(holders).unwrap_or_default();
             active.extend(ids.into_iter().map(|id| ActiveConsumer { log: local.group(), id }));
@@ -88,7 +88,7 @@ impl DeliveryReports {
     /// hold messages, cursors with leases, and Kafka's members. Of all logs, or only of that in group `of`.
     pub(crate) async fn other_consumers(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let (mut logs, active) =
-            tokio::join!(self.readers(of), Box::pin(self.context.ask_all(ActiveConsumers { log: of })));
+            tokio::join!(self.stream_subscriptions(of), Box::pin(self.context.ask_all(ActiveConsumers { log: of })));
         let active: BTreeSet<ActiveConsumer> = active.into_iter().flatten().collect();
         logs.extend(active.into_iter().map(|consumer| consumer.log));
         logs

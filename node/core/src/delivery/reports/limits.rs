@@ -12,7 +12,7 @@ use model::stream::{Cursor, OrderedBy};
 use super::DeliveryReports;
 use crate::delivery::components::LogComponents;
 use crate::delivery::dead_letters::share_target;
-use crate::delivery::{CURSOR, Handle};
+use crate::delivery::{CURSOR, ServedLog};
 use crate::peer::refusal::RemoteError;
 use crate::rpc::cursors::{CursorBound, ReachedBound};
 use crate::rpc::requests::{self, ReachedBounds};
@@ -75,7 +75,7 @@ impl DeliveryReports {
 
     fn led_logs(&self) -> Vec<Arc<LogComponents>> {
         let mut served = self.registry.list(None);
-        served.retain(|components| self.context.speaks_for(&components.log.local));
+        served.retain(|components| self.context.is_leader_of(&components.log.local));
         served
     }
 }
@@ -86,7 +86,7 @@ fn reached(components: &LogComponents, image: &Image) -> Vec<Reached> {
     let full_cursors = components.consumers.full_cursors();
     let taken_names = components.share_groups.taken_names();
     let mut all = Vec::new();
-    if log.of_queue.shown().unacked >= QUEUE_HELD_MAX as u64 {
+    if log.queue_loop.stats().unacked >= QUEUE_HELD_MAX as u64 {
         all.push(at_bound(log, CursorBound::Unacknowledged, None));
     }
 
@@ -125,14 +125,14 @@ fn reached(components: &LogComponents, image: &Image) -> Vec<Reached> {
     all
 }
 
-fn has_stuck_letters(log: &Handle, image: &Image, cursor: &Cursor) -> bool {
+fn has_stuck_letters(log: &ServedLog, image: &Image, cursor: &Cursor) -> bool {
     let (Some(_), Some(topic)) = (cursor.share(), &cursor.rules().dead_letter_topic) else { return false };
     let waiting = cursor.set().counts(0).dead_pending;
     waiting >= LETTERS_WARNED || (waiting > 0 && share_target(image, topic, log.queue.topic).is_err())
 }
 
 /// A named cursor at `bound`, or without one the queue.
-fn at_bound(log: &Handle, bound: CursorBound, cursor: Option<&Cursor>) -> Reached {
+fn at_bound(log: &ServedLog, bound: CursorBound, cursor: Option<&Cursor>) -> Reached {
     let report = ReachedBound {
         bound,
         vhost: log.queue.vhost.clone(),

@@ -176,7 +176,7 @@ impl DeliveryReports {
         let now_ms = self.context.clock().wall_ms();
         let mut room = ANSWER_BYTES_MAX;
         let mut logs = Vec::new();
-        for local in locals.iter().filter(|local| self.context.speaks_for(local)) {
+        for local in locals.iter().filter(|local| self.context.is_leader_of(local)) {
             let Some(mut views) = views(local, of.name.as_deref(), now_ms) else { continue };
             views.retain(|view| of.shares_of.is_empty() || view.rules.share.is_some());
             let Some(left) = room.checked_sub(views.iter().map(encoded_bytes_max).sum()) else { continue };
@@ -206,13 +206,13 @@ impl DeliveryReports {
 
     fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {
         let leases = view.rules.consumer_leases().filter(|leases| !view.leases.is_reader && !leases.is_unfinished())?;
-        let has_lines = self.context.image().require(Level::V5).is_ok();
-        let components = self.registry.get(local.group()).filter(|_| has_lines);
+        let has_wait_queues = self.context.image().require(Level::V5).is_ok();
+        let components = self.registry.get(local.group()).filter(|_| has_wait_queues);
         // The subscribers of a push consumer stand in its line too.
         let pulls = if leases.pushes_to.is_some() {
             Some(0)
         } else {
-            components.map(|it| it.wait_queues.waiting_in_line(&view.name))
+            components.map(|it| it.wait_queues.waiter_count(&view.name))
         };
         Some(CursorDeliveries { leases: view.leases, pulls })
     }
@@ -235,12 +235,12 @@ impl DeliveryReports {
             let unknown = CursorFigures { unfiltered: view.unread, ..figures };
             let Some(components) = self.registry.get(local.group()) else { return unknown };
 
-            let passing =
-                Box::pin(components.consumers.filters().passing(&view.name, &mut reading.filtering_left)).await;
-            let Ok(passing) = passing else { return unknown };
-            figures.unread = passing.count + passing.unfiltered;
-            figures.unfiltered = passing.unfiltered;
-            oldest = passing.oldest;
+            let matched =
+                Box::pin(components.consumers.filters().count_matches(&view.name, &mut reading.filtering_left)).await;
+            let Ok(matched) = matched else { return unknown };
+            figures.unread = matched.count + matched.unfiltered;
+            figures.unfiltered = matched.unfiltered;
+            oldest = matched.oldest;
         }
 
         figures.lag_seconds = match oldest {
@@ -298,7 +298,7 @@ impl DeliveryReports {
         let time_ms = match known {
             Some(time_ms) => time_ms,
             None if Instant::now() >= reading.times_until => return None,
-            None => match self.context.log().timestamp_at(local, offset).await.ok()? {
+            None => match self.context.node_logs().timestamp_at(local, offset).await.ok()? {
                 Some(time_ms) => time_ms,
                 // Compaction has dropped all that was left.
                 None => return Some(0),

@@ -28,7 +28,7 @@ impl DeliveryReports {
             .context
             .router
             .local(log)
-            .filter(|local| self.context.speaks_for(local))
+            .filter(|local| self.context.is_leader_of(local))
             .ok_or(RemoteError::NotLeader)?;
         let count = count.min(PEEK_MAX);
         let searched = Box::pin(self.search_unread(log, name, from, count)).await.map_err(RemoteError::failed)?;
@@ -68,7 +68,7 @@ impl DeliveryReports {
     ) -> Result<Option<Vec<i64>>, CallError> {
         let Some(components) = self.registry.get(log) else { return Ok(None) };
         match components.readers.peek_reader(name, from, count).await? {
-            None => components.consumers.filters().peek_passing(name, from, count).await,
+            None => components.consumers.filters().peek_matches(name, from, count).await,
             found => Ok(found),
         }
     }
@@ -90,7 +90,7 @@ fn bare(offset: i64, state: CursorMessageState) -> CursorMessage {
 fn first_messages(
     cursor: &Cursor,
     machine: &PartitionMachine,
-    passing: Option<Vec<i64>>,
+    matched: Option<Vec<i64>>,
     from: i64,
     count: usize,
 ) -> Vec<CursorMessage> {
@@ -101,7 +101,7 @@ fn first_messages(
 
     let mut messages = BTreeMap::new();
     for offset in
-        passing.unwrap_or_else(|| cursor.unread(extent_of(cursor, machine)).flat_map(offsets).take(count).collect())
+        matched.unwrap_or_else(|| cursor.unread(extent_of(cursor, machine)).flat_map(offsets).take(count).collect())
     {
         messages.insert(offset, bare(offset, CursorMessageState::Unread));
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::DeliveryReports;
 use crate::delivery::queue::now::Now;
-use crate::delivery::served_log::Handle;
+use crate::delivery::served_log::ServedLog;
 use crate::delivery::types::{Deaths, QueueCounts, QueueStats, QueueTraffic};
 use crate::rpc::channels::ConsumerKey;
 use crate::rpc::questions::Channels;
@@ -52,7 +52,7 @@ impl DeliveryReports {
     }
 
     /// The stream of each reader, of all streams or only of that in group `of`. Only gateways know their readers.
-    pub(super) async fn readers(&self, of: Option<GroupId>) -> Vec<GroupId> {
+    pub(super) async fn stream_subscriptions(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let streams = self.context.image().settings.sections.streams.clone();
         let is_wanted = |group: &GroupId| streams.contains_key(&group.0) && of.is_none_or(|of| of == *group);
         if of.map_or(streams.is_empty(), |of| !is_wanted(&of)) {
@@ -100,42 +100,42 @@ impl DeliveryReports {
     }
 }
 
-impl Handle {
+impl ServedLog {
     /// `None` unless this node leads the queue.
     pub(crate) fn stats(&self, now: Now) -> Option<QueueStats> {
-        let shown = *self.of_queue.shown();
+        let stats = *self.queue_loop.stats();
         let (counts, dead) = if self.queue.is_stream() {
             let ready = self.local.raft().partition(|machine| machine.stream().view(machine.stable_extent()).length)?;
             (QueueCounts { ready, ..QueueCounts::default() }, Default::default())
         } else {
-            self.stable_cursor(|cursor, last_stable| (shown.counts(cursor, last_stable, now), cursor.state().dead))?
+            self.stable_cursor(|cursor, last_stable| (stats.counts(cursor, last_stable, now), cursor.state().dead))?
         };
         let [rejected, expired, delivery_limit, maxlen] = dead;
         const { assert!(matches!(Reason::ALL, [Reason::Rejected, Reason::Expired, Reason::Failed, Reason::Overflow])) }
         let dead = Deaths { rejected, expired, delivery_limit, maxlen };
-        let (publish_rate, deliver_rate) = self.of_queue.meter().rates;
+        let (publish_rate, deliver_rate) = self.queue_loop.meter().rates;
         let traffic = QueueTraffic { publish_rate, deliver_rate, ..traffic(self)? };
         self.is_open().then_some(QueueStats { counts, dead, traffic })
     }
 
     /// Samples the rates if a sample is due.
-    pub(crate) fn measure(&self) {
+    pub(crate) fn sample_rates(&self) {
         if let Some(traffic) = traffic(self).filter(|_| self.is_open()) {
-            self.of_queue.meter().sample(Instant::now(), traffic);
+            self.queue_loop.meter().sample(Instant::now(), traffic);
         }
     }
 }
 
-fn single_active(log: &Handle) -> Option<ConsumerKey> {
-    log.of_queue.shown().single_active.filter(|_| log.is_open())
+fn single_active(log: &ServedLog) -> Option<ConsumerKey> {
+    log.queue_loop.stats().single_active.filter(|_| log.is_open())
 }
 
 /// The high watermark counts all publishes, under any leader.
-fn traffic(log: &Handle) -> Option<QueueTraffic> {
+fn traffic(log: &ServedLog) -> Option<QueueTraffic> {
     let end = log.local.raft().partition(|machine| machine.high_watermark())?;
-    let shown = *log.of_queue.shown();
+    let stats = *log.queue_loop.stats();
     let published = u64::try_from(end).unwrap_or(0);
-    let delivered = shown.delivered;
-    let redelivered = shown.redelivered;
+    let delivered = stats.delivered;
+    let redelivered = stats.redelivered;
     Some(QueueTraffic { published, delivered, redelivered, ..QueueTraffic::default() })
 }

@@ -79,9 +79,10 @@ impl DeliveryReports {
         from: i64,
         count: usize,
     ) -> Result<QueueCursorView, RemoteError> {
-        let local = self.context.log().current_leader(queue)?;
+        let local = self.context.node_logs().current_leader(queue)?;
         let components = self.registry.get(queue).ok_or(RemoteError::NotLeader)?;
-        let mut cursor = components.log.of_queue.view(from, count.min(PEEK_MAX)).await.ok_or(RemoteError::NotLeader)?;
+        let mut cursor =
+            components.log.queue_loop.view(from, count.min(PEEK_MAX)).await.ok_or(RemoteError::NotLeader)?;
 
         let offsets: Vec<i64> = cursor.messages.iter().map(|message| message.peeked.offset).collect();
         let found = self.context.records().records(&local, &offsets, READ_BYTES).await.map_err(RemoteError::failed)?;

@@ -3,10 +3,10 @@
 use model::level::Level;
 use model::stream::Command;
 
-use super::Handle;
+use super::ServedLog;
 use crate::delivery::proposals::Result;
 
-impl Handle {
+impl ServedLog {
     /// Whether the log's next entry of commands must begin with the upgrade.
     pub(crate) fn lacks_upgrade(&self) -> bool {
         self.machine(|machine| machine.stream().is_upgraded()) == Ok(false)
@@ -25,7 +25,7 @@ impl Handle {
     }
 
     /// Any entry does a part of a large deletion, and the upgrade is the one that may be repeated.
-    pub(crate) async fn give_entries(&self) -> Result<()> {
+    pub(crate) async fn commit_upkeep(&self) -> Result<()> {
         while self.needs_entry() {
             self.proposals.run(Command::Upgrade).await?;
         }

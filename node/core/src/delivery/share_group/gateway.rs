@@ -15,8 +15,9 @@ use crate::delivery::stream::gateway::{StreamError, StreamGateway};
 use crate::delivery::{AcquireRequest, Acquired, CursorStart, NamedCursor};
 use crate::rpc::streams::{CallError, CursorCall};
 
-/// The two results of [`ShareGroupGateway::acknowledge_and_acquire`]. `Unavailable` says that this node does not lead the log,
-/// or that the outcome is unknown; `NoCursor` that the cursor is missing; `Exists` that it is no share group's.
+/// The two results of [`ShareGroupGateway::acknowledge_and_acquire`]. `Unavailable` says that this node does not
+/// lead the log, or that the outcome is unknown; `NoCursor` that the cursor is missing; `Exists` that it is
+/// no share group's.
 #[derive(Debug)]
 pub struct ShareOutcome {
     /// A success is committed.
@@ -69,9 +70,9 @@ impl ShareGroupGateway {
     }
 
     /// Makes the messages due, uncounted, whose lease the consumer still has. Queued before the call returns.
-    pub fn give_back_held(&self, cursor: &Permit<Read, NamedCursor>, consumer: &str) {
+    pub fn release_held(&self, cursor: &Permit<Read, NamedCursor>, consumer: &str) {
         if let Ok((leader, which)) = self.led_share(cursor) {
-            leader.give_back_held(which, consumer);
+            leader.release_held(which, consumer);
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::delivery::consumer::leader::ConsumerLeader;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::Handle;
+use crate::delivery::served_log::ServedLog;
 use crate::delivery::wait_queue::leader::WaitQueues;
 use crate::rpc::streams::CallError;
 
@@ -40,7 +40,7 @@ pub(crate) fn recalls(machine: &PartitionMachine) -> Vec<Command> {
 
 /// Serves the share groups of one log.
 pub(crate) struct ShareGroupLeader {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     wait_queues: Arc<WaitQueues>,
     consumers: Arc<ConsumerLeader>,
     /// When share groups have last found their names taken by other cursors.
@@ -48,7 +48,7 @@ pub(crate) struct ShareGroupLeader {
 }
 
 impl ShareGroupLeader {
-    pub(crate) fn new(log: Arc<Handle>, wait_queues: Arc<WaitQueues>, consumers: Arc<ConsumerLeader>) -> Self {
+    pub(crate) fn new(log: Arc<ServedLog>, wait_queues: Arc<WaitQueues>, consumers: Arc<ConsumerLeader>) -> Self {
         Self { log, wait_queues, consumers, taken_names: Mutex::default() }
     }
 
@@ -86,7 +86,7 @@ impl ShareGroupLeader {
 
     /// Has the loop take a turn, so that the recall comes even if no consumer does.
     pub(crate) async fn await_recall(&self) -> Result<()> {
-        if self.log.machine(recalls)?.is_empty() { Ok(()) } else { self.log.proposals.pass().await }
+        if self.log.machine(recalls)?.is_empty() { Ok(()) } else { self.log.proposals.barrier().await }
     }
 
     pub(super) async fn acknowledge_held(
@@ -107,28 +107,28 @@ impl ShareGroupLeader {
 
         let acknowledge = Acknowledge { consumer: consumer.to_owned(), ranges };
         self.log.proposals.run(Command::Change(which, Change::Acknowledge(acknowledge))).await?;
-        self.log.note_letters(which);
+        self.log.note_dead_letters(which);
         Ok(())
     }
 
-    pub(super) fn give_back_held(&self, which: CursorRef, consumer: &str) {
+    pub(super) fn release_held(&self, which: CursorRef, consumer: &str) {
         let now_ms = self.log.wall_ms();
-        let tokens = self.log.named(which, |cursor, _| {
+        let tokens = self.log.with_cursor(which, |cursor, _| {
             let owners = cursor.owners(Some(consumer), Id::ZERO).map(|(_, owner)| owner);
             let held = owners.filter(|owner| cursor.lease(owner.offset).is_some_and(|lease| now_ms < lease.due_ms));
             held.map(|owner| owner.token).collect::<BTreeSet<u64>>()
         });
         for token in tokens.unwrap_or_default() {
-            self.log.give_back(which, Unsent { token, from: 0 });
+            self.log.release_unsent(which, Unsent { token, from: 0 });
         }
     }
 
     /// Writes nothing for a consumer that owns nothing.
     pub(super) fn dismiss(self: Arc<Self>, which: CursorRef, consumer: &str) -> BoxFuture<'static, Result<()>> {
-        if self.log.named(which, |cursor, _| cursor.has_consumer(consumer)) == Ok(false) {
+        if self.log.with_cursor(which, |cursor, _| cursor.has_consumer(consumer)) == Ok(false) {
             return Box::pin(ready(Ok(())));
         }
         let dismissed = self.log.proposals.queue(Command::Change(which, Change::Dismiss(consumer.to_owned())));
-        Box::pin(async move { dismissed.await.map(|_| self.log.note_letters(which)) })
+        Box::pin(async move { dismissed.await.map(|_| self.log.note_dead_letters(which)) })
     }
 }

@@ -23,7 +23,7 @@ use crate::access::{Caller, Delete, Describe, Forbidden, Permit, Read, Write};
 use crate::delivery::address::digest;
 use crate::delivery::context::DeliveryContext;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_LAG_MAX, QueueGateway};
+use crate::delivery::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_TIMEOUT, QueueGateway};
 use crate::delivery::{
     Message, NamedCursor, Page, PublishError, PublishOptions, PullError, RangeBound, ReadRange, ReadWatermark,
     StreamCounters, StreamEntry, StreamHandle, SubjectCount, SubjectCounts, TrimRequest,
@@ -34,7 +34,7 @@ use crate::rpc::queues::{Request, Response};
 use crate::rpc::streams::{Call, CallError, Outcome};
 
 /// How long one leader has for a call, before the gateway looks for the leader again.
-pub(crate) const ATTEMPT: Duration = Duration::from_secs(4);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Ids in one call that must look each of them up in the log.
 pub(crate) const LOOKUPS_MAX: usize = 256;
 
@@ -126,7 +126,7 @@ impl StreamGateway {
             batch = judged.map_err(InvalidBatch::Format)?.bytes().clone();
         }
         if queue.is_partition() {
-            batch = self.context().log().check_batch(queue.partition_group, batch)?;
+            batch = self.context().node_logs().check_batch(queue.partition_group, batch)?;
         }
 
         let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
@@ -384,7 +384,7 @@ impl StreamGateway {
             if let Some(leader) = self.context().router.leader(stream.group()).node {
                 *attempts += 1;
                 let answer = self.context().send_request(leader, stream.group(), request.clone(), parts.clone());
-                match timeout(ATTEMPT, answer).await {
+                match timeout(ATTEMPT_TIMEOUT, answer).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}
@@ -401,13 +401,13 @@ impl StreamGateway {
                     _ => {}
                 }
             }
-            if self.context().is_over(stream.queue()) {
+            if self.context().is_deleted(stream.queue()) {
                 return Err(StreamError::Deleted);
             }
             sleep(pauses.take()).await;
         }
 
-        match self.context().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await {
+        match self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await {
             true => Err(StreamError::Deleted),
             false => {
                 Err(StreamError::Unavailable(format!("no leader was available for {} s", LEADER_TIMEOUT.as_secs())))

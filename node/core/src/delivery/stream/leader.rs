@@ -17,7 +17,7 @@ use model::stream::{Id, Position};
 use parking_lot::Mutex;
 
 use super::gateway::StreamGateway;
-use crate::delivery::served_log::Handle;
+use crate::delivery::served_log::ServedLog;
 use crate::delivery::subject_index::SubjectIndex;
 
 /// The positions that a leader keeps of the pages that it has sent.
@@ -25,7 +25,7 @@ const PAGE_ENDS_MAX: usize = 256;
 
 /// Serves the stream requests for one log while this node leads the log.
 pub(crate) struct StreamLeader {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
     /// Appends delete markers by the same path as the records of clients.
     gateway: StreamGateway,
@@ -44,7 +44,7 @@ struct OffsetCache {
 }
 
 impl StreamLeader {
-    pub(crate) fn new(log: Arc<Handle>, index: Arc<SubjectIndex>, gateway: StreamGateway) -> Self {
+    pub(crate) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>, gateway: StreamGateway) -> Self {
         Self { log, index, gateway, cache: Mutex::default(), expiring: tokio::sync::Mutex::default() }
     }
 

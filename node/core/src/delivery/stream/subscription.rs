@@ -12,7 +12,7 @@ use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
 
 use super::gateway::StreamGateway;
 use crate::access::{Permit, Read};
-use crate::delivery::queue::gateway::{ANSWER, late};
+use crate::delivery::queue::gateway::{REQUEST_TIMEOUT, timeout_error};
 use crate::delivery::types::Credit;
 use crate::delivery::{
     ConsumeError, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamError,
@@ -25,15 +25,15 @@ const READ_AHEAD: u32 = 256;
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Clone, Debug)]
-pub struct ReaderSpec {
+pub struct StreamSubscriptionSpec {
     /// How many unsettled messages the reader may hold.
     pub credit: u32,
-    pub start: ReaderStart,
+    pub start: SubscriptionStart,
     pub filter: Option<HeaderFilter>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReaderStart {
+pub enum SubscriptionStart {
     /// An offset beyond the log's end is waited for.
     Offset(i64),
     /// The first record of this time or later, in ms since 1970; the log's end if there is none.
@@ -58,7 +58,7 @@ impl HeaderFilter {
     }
 }
 
-struct Reader {
+struct StreamSubscription {
     gateway: StreamGateway,
     stream: Permit<Read, StreamHandle>,
     filter: Option<HeaderFilter>,
@@ -72,45 +72,51 @@ struct Reader {
 impl StreamGateway {
     /// Starts a reader that receives through `events`. Its start is fixed when this returns, so it gets whatever is
     /// appended afterwards. It is cancelled when the stream is deleted.
-    pub async fn follow(
+    pub async fn subscribe(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
-        spec: ReaderSpec,
+        spec: StreamSubscriptionSpec,
         events: Events,
     ) -> Result<Subscription, ConsumeError> {
         let stream = StreamHandle::permit_of(queue.clone());
         let next = match spec.start {
-            ReaderStart::Offset(offset) => offset.max(0),
-            ReaderStart::TimeMs(time) => {
-                self.look(queue, ReadRange::tail(RangeBound::TimeMs(time), 0)).await?.rest.start
+            SubscriptionStart::Offset(offset) => offset.max(0),
+            SubscriptionStart::TimeMs(time) => {
+                self.read_confirmed(queue, ReadRange::tail(RangeBound::TimeMs(time), 0)).await?.rest.start
             }
-            ReaderStart::End => self.look(queue, ReadRange::tail(RangeBound::END, 0)).await?.rest.start,
-            ReaderStart::LastBatch => {
-                let page =
-                    self.look(queue, ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) }).await?;
+            SubscriptionStart::End => self.read_confirmed(queue, ReadRange::tail(RangeBound::END, 0)).await?.rest.start,
+            SubscriptionStart::LastBatch => {
+                let page = self
+                    .read_confirmed(queue, ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) })
+                    .await?;
                 let header = page.entries.first().and_then(|last| BatchHeader::parse(&last.batch).ok());
                 header.map_or(page.seen.next, |header| header.base_offset)
             }
         };
 
         let (grant, credit) = watch::channel(Credit { limit: spec.credit, settled: 0, is_retired: false });
-        let reader = Reader { gateway: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
-        self.context().work("stream reader", reader.run());
-        Ok(Subscription::of_reader(Arc::clone(queue), grant))
+        let subscription =
+            StreamSubscription { gateway: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
+        self.context().work("stream reader", subscription.run());
+        Ok(Subscription::of_stream(Arc::clone(queue), grant))
     }
 
     /// One page, from a leader that has asked its quorum, within the time that a queue's client waits.
-    pub async fn look(&self, queue: &Permit<Read, Arc<Queue>>, span: ReadRange) -> Result<Page, ConsumeError> {
+    pub async fn read_confirmed(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        span: ReadRange,
+    ) -> Result<Page, ConsumeError> {
         let stream = StreamHandle::permit_of(queue.clone());
-        let read = timeout(ANSWER, self.read(&stream, ReadRange { confirmed: true, ..span })).await;
-        read.map_err(|_elapsed| late())?.map_err(|error| match error {
+        let read = timeout(REQUEST_TIMEOUT, self.read(&stream, ReadRange { confirmed: true, ..span })).await;
+        read.map_err(|_elapsed| timeout_error())?.map_err(|error| match error {
             StreamError::Deleted => ConsumeError::NotFound,
             other => ConsumeError::Unavailable(other.to_string()),
         })
     }
 }
 
-impl Reader {
+impl StreamSubscription {
     async fn run(mut self) {
         let context = self.gateway.context().clone();
         let queue = self.stream.queue().clone();

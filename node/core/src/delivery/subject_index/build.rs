@@ -38,7 +38,7 @@ struct Progress {
 
 impl SubjectIndex {
     /// Never returns. `turns` is shared by the node's replicas, and bounds the stretches in its memory.
-    pub(crate) async fn keep_index(&self, turns: Arc<Semaphore>) {
+    pub(crate) async fn run_indexer(&self, turns: Arc<Semaphore>) {
         if !self.log.queue.kind().has_subjects() {
             return std::future::pending().await;
         }
@@ -65,9 +65,9 @@ impl SubjectIndex {
         let Progress { unindexed, trimmed, compacted, .. } = progress;
         while !(Range::is_empty(unindexed) && Range::is_empty(trimmed) && Range::is_empty(compacted)) {
             let _turn = turns.acquire().await;
-            self.prune_stretch(trimmed).await?;
-            self.prune_stretch(compacted).await?;
-            self.add_stretch(unindexed).await?;
+            self.prune_chunk(trimmed).await?;
+            self.prune_chunk(compacted).await?;
+            self.add_chunk(unindexed).await?;
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl SubjectIndex {
     }
 
     /// Indexes the beginning of `span`, and takes it off.
-    async fn add_stretch(&self, span: &mut Range<i64>) -> Result<()> {
+    async fn add_chunk(&self, span: &mut Range<i64>) -> Result<()> {
         if Range::is_empty(span) {
             return Ok(());
         }
@@ -139,13 +139,13 @@ impl SubjectIndex {
     }
 
     /// Drops the removed records of the first stretch that ends in `span`, and takes it off.
-    async fn prune_stretch(&self, span: &mut Range<i64>) -> Result<()> {
+    async fn prune_chunk(&self, span: &mut Range<i64>) -> Result<()> {
         if Range::is_empty(span) {
             return Ok(());
         }
         let left = span.clone();
         let storage = &self.log.context.reader;
-        let first = storage.derived(self.log.local.group(), move |stored| rows::first_stretch(stored, left)).await;
+        let first = storage.derived(self.log.local.group(), move |stored| rows::first_chunk(stored, left)).await;
         let Some((end, old)) = first.map_err(|_| CallError::Retry)? else {
             span.start = span.end;
             return Ok(());

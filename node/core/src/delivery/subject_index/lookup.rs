@@ -68,15 +68,15 @@ fn few_subjects(stored: &DerivedRows<'_>, query: &Query) -> Result<Option<BTreeS
     Ok(Some(subjects))
 }
 
-/// Reads the rows of one subject, or else of whole stretches, until it has used one of `shares` parts of the look.
+/// Reads the rows of one subject, or else of whole stretches, until it has used one of `parts` parts of the look.
 fn gather(
     stored: &DerivedRows<'_>,
     query: &Query,
     subject: Option<&str>,
-    shares: usize,
+    parts: usize,
     hits: &mut Hits,
 ) -> Result<(), Error> {
-    let prefix = subject.map_or_else(|| rows::STRETCHES.to_vec(), rows::postings);
+    let prefix = subject.map_or_else(|| rows::CHUNKS.to_vec(), rows::postings);
     let mut from = rows::key(&prefix, query.span.start + 1);
     let mut to = followed_by(&prefix, u8::MAX);
     // The first stretch that ends beyond the span may begin within it.
@@ -108,7 +108,7 @@ fn gather(
             }
 
             bytes += ROW_BYTES + value.len();
-            let is_spent = found * shares >= query.wanted || bytes * shares >= BYTES_MAX;
+            let is_spent = found * parts >= query.wanted || bytes * parts >= BYTES_MAX;
             if is_spent && query.span.contains(&last_seen) {
                 hits.stop_at(last_seen, query.backwards);
                 return Ok(());

@@ -12,7 +12,7 @@ use storage::{DerivedRows, Error, codec};
 use super::query::Subjects;
 
 const HEAD: &[u8] = &[0];
-pub(super) const STRETCHES: &[u8] = &[1];
+pub(super) const CHUNKS: &[u8] = &[1];
 const POSTINGS: u8 = 2;
 const END_BYTES: usize = size_of::<i64>();
 
@@ -62,13 +62,12 @@ pub(super) fn replace(end: i64, old: &Subjects, new: &Subjects) -> Vec<Row> {
     let mut rows: BTreeMap<Vec<u8>, Option<Bytes>> =
         old.iter().map(|(subject, _)| (key(&postings(subject), end), None)).collect();
 
-    let stretch: Vec<(&String, Vec<u64>)> =
-        new.iter().map(|(subject, offsets)| (subject, gaps(end, offsets))).collect();
-    for (subject, gaps) in &stretch {
+    let chunk: Vec<(&String, Vec<u64>)> = new.iter().map(|(subject, offsets)| (subject, gaps(end, offsets))).collect();
+    for (subject, gaps) in &chunk {
         rows.insert(key(&postings(subject), end), Some(codec::encode(gaps)));
     }
     if !old.is_empty() || !new.is_empty() {
-        rows.insert(key(STRETCHES, end), (!new.is_empty()).then(|| codec::encode(&stretch)));
+        rows.insert(key(CHUNKS, end), (!new.is_empty()).then(|| codec::encode(&chunk)));
     }
     rows.into_iter().collect()
 }
@@ -100,8 +99,8 @@ pub(super) fn decode(subject: Option<&str>, end: i64, value: &[u8]) -> Result<Su
 }
 
 /// The first stretch whose last offset lies in `span`, and its end.
-pub(super) fn first_stretch(stored: &DerivedRows<'_>, span: Range<i64>) -> Result<Option<(i64, Subjects)>, Error> {
-    let first = stored.scan(&key(STRETCHES, span.start + 1), &key(STRETCHES, span.end + 1), 1, false)?.pop();
+pub(super) fn first_chunk(stored: &DerivedRows<'_>, span: Range<i64>) -> Result<Option<(i64, Subjects)>, Error> {
+    let first = stored.scan(&key(CHUNKS, span.start + 1), &key(CHUNKS, span.end + 1), 1, false)?.pop();
     let Some((key, value)) = first else { return Ok(None) };
     let end = end_of(&key)?;
     Ok(Some((end, decode(None, end, &value)?)))

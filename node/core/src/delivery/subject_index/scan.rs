@@ -96,7 +96,7 @@ impl SubjectIndex {
             }
             if stopped_at.is_some() { Step::StopAfter } else { Step::Next }
         };
-        let scanned = self.log.context.log().scan_kept(&self.log.local, span.start, applied, 0, collect).await;
+        let scanned = self.log.context.node_logs().scan_kept(&self.log.local, span.start, applied, 0, collect).await;
         if let Some(place) = scanned.map_err(|_| CallError::Retry)? {
             self.log.local.remember(place.offset, place.index);
         }

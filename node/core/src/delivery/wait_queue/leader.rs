@@ -10,19 +10,19 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::waiters::{Demand, Line, PLACE_TIMEOUT, Supply};
+use super::waiters::{Demand, Supply, WAITER_TIMEOUT, WaitQueue};
 use crate::delivery::leases::until_due;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::proposals::{Result, Waiting};
-use crate::delivery::served_log::{Handle, WAIT, extent_of};
-use crate::rpc::streams::{CallError, Outcome, Ticket};
+use crate::delivery::proposals::{QueuedTake, Result};
+use crate::delivery::served_log::{POLL_TIMEOUT, ServedLog, extent_of};
+use crate::rpc::streams::{CallError, Outcome, WaiterId};
 
 /// The most messages that a deal counts one by one.
 const COUNTED_MAX: usize = 16 * PAGE_MAX;
 
 /// The wait queues of one log on its leader. Gives each take its share, and tells gateways of their places' turns.
 pub(crate) struct WaitQueues {
-    log: Arc<Handle>,
+    log: Arc<ServedLog>,
     state: Mutex<State>,
     /// Marked when a place may have got a turn, or may need one.
     changes: watch::Sender<()>,
@@ -30,12 +30,12 @@ pub(crate) struct WaitQueues {
 
 #[derive(Default)]
 struct State {
-    lines: BTreeMap<CursorRef, Line>,
+    queues: BTreeMap<CursorRef, WaitQueue>,
     swept: Option<Instant>,
 }
 
 impl WaitQueues {
-    pub(crate) fn new(log: Arc<Handle>) -> Self {
+    pub(crate) fn new(log: Arc<ServedLog>) -> Self {
         Self { log, state: Mutex::default(), changes: watch::Sender::default() }
     }
 
@@ -44,60 +44,61 @@ impl WaitQueues {
     pub(crate) fn allocate(
         &self,
         which: CursorRef,
-        takes: &mut [Waiting],
+        takes: &mut [QueuedTake],
         supply: impl FnOnce(usize) -> Result<Supply>,
     ) -> Result<bool> {
-        let demands: Vec<Demand> = takes.iter().map(|take| Demand { ticket: take.ticket, count: take.share }).collect();
-        let of_line = self.with(which, |line| line.wanted());
-        let wanted = demands.iter().map(|demand| demand.count).fold(of_line, usize::saturating_add).min(COUNTED_MAX);
+        let demands: Vec<Demand> =
+            takes.iter().map(|take| Demand { id: take.waiter_id, count: take.allotment }).collect();
+        let queued = self.with(which, |queue| queue.wanted());
+        let wanted = demands.iter().map(|demand| demand.count).fold(queued, usize::saturating_add).min(COUNTED_MAX);
         let supply = supply(wanted)?;
 
-        let (shares, has_places) =
-            self.with(which, |line| (line.deal(&demands, supply, Instant::now()), !line.is_empty()));
-        if has_places || of_line > 0 {
+        let (allotments, has_waiters) =
+            self.with(which, |queue| (queue.allocate(&demands, supply, Instant::now()), !queue.is_empty()));
+        if has_waiters || queued > 0 {
             self.changes.send_replace(());
         }
         // Without a supply the plan still looks, since the filter may be unable to go on.
         if supply.count > 0 {
-            for (take, share) in takes.iter_mut().zip(shares) {
-                take.is_rationed = share < take.share.min(supply.count);
-                take.share = share;
+            for (take, allotment) in takes.iter_mut().zip(allotments) {
+                take.is_capped = allotment < take.allotment.min(supply.count);
+                take.allotment = allotment;
             }
         }
         Ok(supply.count > 0)
     }
 
-    pub(crate) async fn await_turns(
+    pub(crate) async fn await_wake_ups(
         &self,
         which: CursorRef,
         gateway: u64,
-        places: Vec<(Ticket, usize)>,
+        waiters: Vec<(WaiterId, usize)>,
     ) -> Result<Outcome> {
         let mut news = self.log.local.news();
         let mut changes = self.changes.subscribe();
-        let until = Instant::now() + WAIT;
-        self.with(which, |line| line.renew(gateway, &places, Instant::now()));
+        let until = Instant::now() + POLL_TIMEOUT;
+        self.with(which, |queue| queue.renew(gateway, &waiters, Instant::now()));
 
         while self.log.is_open() {
             let now = Instant::now();
             let now_ms = self.log.wall_ms();
-            let (due, unread_at) = self.log.named(which, |cursor, machine| {
+            let (due, unread_at) = self.log.with_cursor(which, |cursor, machine| {
                 (until_due(cursor, machine, now_ms), unread_at(cursor, machine, now_ms))
             })?;
-            let (turns, has_place, lapse) = self.with(which, |line| {
-                line.lapse(now);
-                let has_news = due == Some(Duration::ZERO) || unread_at.is_some_and(|at| line.is_behind(at, now));
-                if has_news && line.call_first(now) {
+            let (wake_ups, has_waiter, lapse) = self.with(which, |queue| {
+                queue.expire(now);
+                let has_news = due == Some(Duration::ZERO) || unread_at.is_some_and(|at| queue.is_behind(at, now));
+                if has_news && queue.wake_first(now) {
                     self.changes.send_replace(());
                 }
-                (line.tell(gateway), line.has_place_of(gateway), line.next_lapse())
+                (queue.take_wake_ups(gateway), queue.has_waiter_of(gateway), queue.next_expiry())
             });
             // A gateway without a place may have waiters that the line has lost, and names them in its next call.
-            if !turns.is_empty() || !has_place || now >= until {
-                return Ok(Outcome::Turns(turns));
+            if !wake_ups.is_empty() || !has_waiter || now >= until {
+                return Ok(Outcome::WakeUps(wake_ups));
             }
 
-            let next_due = due.filter(|pause| !pause.is_zero()).map(|pause| now + pause.min(WAIT));
+            let next_due = due.filter(|pause| !pause.is_zero()).map(|pause| now + pause.min(POLL_TIMEOUT));
             let wake = next_due.into_iter().chain(lapse).fold(until, Instant::min);
             tokio::select! {
                 biased;
@@ -110,40 +111,40 @@ impl WaitQueues {
     }
 
     /// How many consumers of all nodes wait in the line of a cursor.
-    pub(crate) fn waiting_in_line(&self, name: &str) -> usize {
+    pub(crate) fn waiter_count(&self, name: &str) -> usize {
         let which = self.log.machine(|machine| machine.stream().cursor(name).map(|(which, _)| which));
-        which.ok().flatten().map_or(0, |which| self.with(which, |line| line.waiting()))
+        which.ok().flatten().map_or(0, |which| self.with(which, |queue| queue.waiting()))
     }
 
     /// Whether the cursor's line has any place.
     pub(crate) fn is_awaited(&self, which: CursorRef) -> bool {
-        self.with(which, |line| !line.is_empty())
+        self.with(which, |queue| !queue.is_empty())
     }
 
     pub(crate) fn leave(&self, which: CursorRef, gateway: u64, numbers: &[u64]) {
-        self.with(which, |line| line.leave(gateway, numbers));
+        self.with(which, |queue| queue.leave(gateway, numbers));
         self.changes.send_replace(());
     }
 
     /// Puts a take that has got nothing of its share at the front of the line.
-    pub(crate) fn put_back(&self, which: CursorRef, ticket: Ticket, wanted: usize) {
-        self.with(which, |line| line.put_back(ticket, wanted, Instant::now()));
+    pub(crate) fn put_back(&self, which: CursorRef, waiter_id: WaiterId, wanted: usize) {
+        self.with(which, |queue| queue.put_back(waiter_id, wanted, Instant::now()));
     }
 
-    fn with<R>(&self, which: CursorRef, change: impl FnOnce(&mut Line) -> R) -> R {
+    fn with<R>(&self, which: CursorRef, change: impl FnOnce(&mut WaitQueue) -> R) -> R {
         let mut state = self.state.lock();
         // No call comes for the line of a closed cursor.
-        if state.swept.is_none_or(|at| at.elapsed() >= PLACE_TIMEOUT) {
+        if state.swept.is_none_or(|at| at.elapsed() >= WAITER_TIMEOUT) {
             let now = Instant::now();
             state.swept = Some(now);
-            state.lines.values_mut().for_each(|line| line.lapse(now));
-            state.lines.retain(|_, line| !line.is_empty());
+            state.queues.values_mut().for_each(|queue| queue.expire(now));
+            state.queues.retain(|_, queue| !queue.is_empty());
         }
 
-        let mut line = state.lines.remove(&which).unwrap_or_default();
-        let result = change(&mut line);
-        if !line.is_empty() {
-            state.lines.insert(which, line);
+        let mut queue = state.queues.remove(&which).unwrap_or_default();
+        let result = change(&mut queue);
+        if !queue.is_empty() {
+            state.queues.insert(which, queue);
         }
         result
     }

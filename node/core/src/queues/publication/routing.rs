@@ -161,7 +161,7 @@ impl Routing {
         let sending = join_all(
             copies
                 .into_iter()
-                .map(|(queue, message)| queues.cursors().queues().publish_to(Permit::node(queue), message)),
+                .map(|(queue, message)| queues.delivery().queues().publish_to(Permit::node(queue), message)),
         );
         let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
 

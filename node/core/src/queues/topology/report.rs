@@ -268,7 +268,7 @@ impl Queues {
 
     /// All queues, by name.
     pub async fn queue_reports(&self) -> Vec<QueueReport> {
-        let all_stats = self.cursors().reports().all_queue_stats().await;
+        let all_stats = self.delivery().reports().all_queue_stats().await;
         let image = self.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let row = |queue: &Arc<Queue>| {
@@ -293,9 +293,9 @@ impl Queues {
 
     /// One queue.
     pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
-        let cursors = self.cursors();
-        let reports = cursors.reports();
-        let ttl_ms = Box::pin(cursors.streams().ttl_of(queue));
+        let delivery = self.delivery();
+        let reports = delivery.reports();
+        let ttl_ms = Box::pin(delivery.streams().ttl_of(queue));
         let (stats, history_bytes, hot_key, ttl_ms) =
             tokio::join!(reports.queue_stats(queue), self.history_bytes(queue), reports.hot_key(queue), ttl_ms);
         let config = self.image().subject_stream(queue).map(|stream| stream_config(&queue.name, stream));

@@ -24,7 +24,7 @@ impl Scene {
     /// As a fetch does that has asked the coordinator just before a deletion.
     async fn open_late(&self, rules: Rules) {
         let cursor = Permit::node(self.cursor());
-        self.rooms.queues.cursors().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
+        self.rooms.queues.delivery().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
     }
 }
 

@@ -86,7 +86,7 @@ async fn a_full_target_holds_up_only_the_letters() {
     let queue = Permit::node(queue);
     for waiting in [2, 1, 0] {
         assert_eq!(scene.waiting_letters().await, waiting);
-        assert_eq!(scene.rooms.queues.cursors().queues().purge(&queue).await, Ok(1));
+        assert_eq!(scene.rooms.queues.delivery().queues().purge(&queue).await, Ok(1));
     }
     scene.node.stop().await;
 }

@@ -51,8 +51,8 @@ async fn removed_and_trimmed_records_are_not_delivered_and_keep_no_lock() {
     queues.create_stream(&owner, "events").await.unwrap();
     let stream = queues.stream("events").unwrap().unwrap();
     let events = PartitionRef { topic: stream.queue().topic, ..JOBS };
-    let cursors = queues.cursors();
-    let streams = cursors.streams();
+    let delivery = queues.delivery();
+    let streams = delivery.streams();
 
     let entry =
         NewEntry { writer: &owner, key: None, value: Some(b"job"), headers: &[], id: WantedId::Next, once: None };
@@ -69,7 +69,7 @@ async fn removed_and_trimmed_records_are_not_delivered_and_keep_no_lock() {
     assert_eq!(streams.trim(&Permit::node(stream.clone()), trim).await, Ok(1));
     release(&session, events, 0, 4).await;
     assert_eq!(acquire(&session, events).await, [(1, 2), (4, 2)]);
-    assert_eq!(cursors.consumers().describe_cursor(&Permit::node(stream.cursor(GROUP))).await.unwrap().pending, 2);
+    assert_eq!(delivery.consumers().describe_cursor(&Permit::node(stream.cursor(GROUP))).await.unwrap().pending, 2);
     scene.node.stop().await;
 }
 
@@ -104,7 +104,7 @@ async fn no_seek_gives_a_held_record_to_a_second_member() {
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 
     let cursor = Permit::node(scene.cursor());
-    assert!(scene.rooms.queues.cursors().consumers().seek_cursor(&cursor, CursorStart::Offset(0)).await.is_err());
+    assert!(scene.rooms.queues.delivery().consumers().seek_cursor(&cursor, CursorStart::Offset(0)).await.is_err());
     assert_eq!(acquire(&scene.session(), JOBS).await, []);
     scene.node.stop().await;
 }

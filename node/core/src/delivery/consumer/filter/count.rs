@@ -18,7 +18,7 @@ use crate::rpc::streams::CallError;
 const COUNTED_MAX: usize = 32 << 10;
 
 /// What waits for a cursor with a filter.
-pub(crate) struct Passing {
+pub(crate) struct MatchCount {
     /// The unread messages that are known to pass.
     pub count: u64,
     /// The unread messages for which there was no time.
@@ -30,59 +30,60 @@ pub(crate) struct Passing {
 /// The stretches of a cursor's unread messages that were compared with these patterns, by their first offsets.
 pub(super) struct Counted {
     patterns: Vec<String>,
-    stretches: BTreeMap<i64, CountedStretch>,
+    chunks: BTreeMap<i64, CountedChunk>,
 }
 
 /// Some unread messages that follow each other. The count holds for as long as none of them is taken or removed.
 #[derive(Clone, Copy)]
-struct CountedStretch {
+struct CountedChunk {
     /// The offset after the last of them.
     end: i64,
     unread: u64,
-    passing: u64,
-    first_passing: Option<i64>,
+    matched: u64,
+    first_match: Option<i64>,
 }
 
 impl CursorFilters {
     /// Takes the time of each read from `budget`, and begins none without.
-    pub(crate) async fn passing(&self, name: &str, budget: &mut Duration) -> Result<Passing> {
+    pub(crate) async fn count_matches(&self, name: &str, budget: &mut Duration) -> Result<MatchCount> {
         let found = self.log.machine(|machine| {
             let (which, cursor) = machine.stream().cursor(name)?;
             Some((which, cursor.filter().to_vec(), machine.last_stable_offset()))
         })?;
         let (which, patterns, end) = found.ok_or(CallError::Retry)?;
         let filtered = self.position(which).unwrap_or(0);
-        let mut known = self.stretches(which, &patterns);
+        let mut known = self.chunks(which, &patterns);
 
-        let mut stretches = BTreeMap::new();
+        let mut chunks = BTreeMap::new();
         let mut from = filtered;
         while let Some(first) = self.first_unread(which, from..end)? {
-            let stretch = match known.get(&first).copied() {
-                Some(stretch) if self.count_unread(which, first..stretch.end)? == stretch.unread => stretch,
+            let chunk = match known.get(&first).copied() {
+                Some(chunk) if self.count_unread(which, first..chunk.end)? == chunk.unread => chunk,
                 _ if budget.is_zero() => break,
                 _ => {
                     let next = known.range(first + 1..).next().map_or(end, |(next, _)| end.min(*next));
                     let began = Instant::now();
-                    let read = self.read_stretch(which, &patterns, first..next).await;
+                    let read = self.read_chunk(which, &patterns, first..next).await;
                     *budget = budget.saturating_sub(began.elapsed());
                     read?
                 }
             };
-            from = stretch.end;
-            append(&mut stretches, first, stretch);
+            from = chunk.end;
+            append(&mut chunks, first, chunk);
         }
 
-        let beyond: u64 = stretches.values().map(|stretch| stretch.passing).sum();
+        let beyond: u64 = chunks.values().map(|chunk| chunk.matched).sum();
         let oldest = [
-            self.log
-                .named(which, |cursor, machine| cursor.oldest_pending(machine.stream(), machine.stable_extent()))?,
+            self.log.with_cursor(which, |cursor, machine| {
+                cursor.oldest_pending(machine.stream(), machine.stable_extent())
+            })?,
             self.first_unread(which, 0..filtered)?,
-            stretches.values().find_map(|stretch| stretch.first_passing),
+            chunks.values().find_map(|chunk| chunk.first_match),
         ];
-        stretches.append(&mut known.split_off(&from));
-        self.counted.lock().insert(which, Counted { patterns, stretches });
+        chunks.append(&mut known.split_off(&from));
+        self.counted.lock().insert(which, Counted { patterns, chunks });
 
-        Ok(Passing {
+        Ok(MatchCount {
             count: self.count_unread(which, 0..filtered)? + beyond,
             unfiltered: self.count_unread(which, from..end)?,
             oldest: oldest.into_iter().flatten().min(),
@@ -90,7 +91,7 @@ impl CursorFilters {
     }
 
     /// The first unread offsets from `from` on that pass the cursor's filter; `None` if all do.
-    pub(crate) async fn peek_passing(&self, name: &str, from: i64, count: usize) -> Result<Option<Vec<i64>>> {
+    pub(crate) async fn peek_matches(&self, name: &str, from: i64, count: usize) -> Result<Option<Vec<i64>>> {
         let found = self.log.machine(|machine| {
             let (which, cursor) =
                 machine.stream().cursor(name).filter(|(_, cursor)| needs_filtering(cursor, machine))?;
@@ -100,40 +101,42 @@ impl CursorFilters {
 
         let first = self.first_unread(which, from..end)?.unwrap_or(end);
         let mut offsets = self.index.matching(&patterns, first..end, count, false).await?.offsets;
-        self.log.named(which, |cursor, machine| {
+        self.log.with_cursor(which, |cursor, machine| {
             offsets.retain(|offset| cursor.is_unread(*offset, machine.stable_extent()))
         })?;
         Ok(Some(offsets))
     }
 
     /// Counts the unread messages at the beginning of `span`.
-    async fn read_stretch(&self, which: CursorRef, patterns: &[String], span: Range<i64>) -> Result<CountedStretch> {
+    async fn read_chunk(&self, which: CursorRef, patterns: &[String], span: Range<i64>) -> Result<CountedChunk> {
         let Matches { mut offsets, rest } = self.index.matching(patterns, span.clone(), COUNTED_MAX, false).await?;
         let end = rest.start.min(span.end);
-        self.log.named(which, |cursor, machine| {
+        self.log.with_cursor(which, |cursor, machine| {
             let extent = machine.stable_extent();
             offsets.retain(|offset| cursor.is_unread(*offset, extent) && machine.stream().has(*offset, extent));
-            CountedStretch {
+            CountedChunk {
                 end,
                 unread: unread(cursor, machine, span.start..end).map(|(from, to)| to.abs_diff(from)).sum(),
-                passing: offsets.len() as u64,
-                first_passing: offsets.first().copied(),
+                matched: offsets.len() as u64,
+                first_match: offsets.first().copied(),
             }
         })
     }
 
-    fn stretches(&self, which: CursorRef, patterns: &[String]) -> BTreeMap<i64, CountedStretch> {
+    fn chunks(&self, which: CursorRef, patterns: &[String]) -> BTreeMap<i64, CountedChunk> {
         let cache = self.counted.lock();
         let counted = cache.get(&which).filter(|counted| counted.patterns == patterns);
-        counted.map(|counted| counted.stretches.clone()).unwrap_or_default()
+        counted.map(|counted| counted.chunks.clone()).unwrap_or_default()
     }
 
     fn first_unread(&self, which: CursorRef, span: Range<i64>) -> Result<Option<i64>> {
-        self.log.named(which, |cursor, machine| unread(cursor, machine, span).next().map(|(first, _)| first))
+        self.log.with_cursor(which, |cursor, machine| unread(cursor, machine, span).next().map(|(first, _)| first))
     }
 
     fn count_unread(&self, which: CursorRef, span: Range<i64>) -> Result<u64> {
-        self.log.named(which, |cursor, machine| unread(cursor, machine, span).map(|(from, to)| to.abs_diff(from)).sum())
+        self.log.with_cursor(which, |cursor, machine| {
+            unread(cursor, machine, span).map(|(from, to)| to.abs_diff(from)).sum()
+        })
     }
 }
 
@@ -148,15 +151,15 @@ fn unread<'a>(
 }
 
 /// Joins short stretches, so that their number grows with the pages of a backlog, and not with the reports about it.
-fn append(stretches: &mut BTreeMap<i64, CountedStretch>, first: i64, next: CountedStretch) {
-    if let Some(last) = stretches.values_mut().next_back()
+fn append(chunks: &mut BTreeMap<i64, CountedChunk>, first: i64, next: CountedChunk) {
+    if let Some(last) = chunks.values_mut().next_back()
         && last.unread + next.unread <= PAGE_MAX as u64
     {
         last.end = next.end;
         last.unread += next.unread;
-        last.passing += next.passing;
-        last.first_passing = last.first_passing.or(next.first_passing);
+        last.matched += next.matched;
+        last.first_match = last.first_match.or(next.first_match);
     } else {
-        stretches.insert(first, next);
+        chunks.insert(first, next);
     }
 }

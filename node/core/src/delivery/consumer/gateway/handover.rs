@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use super::ConsumerGateway;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::stream::gateway::StreamError;
-use crate::delivery::{ClaimRequest, ClaimTarget, Handle, NamedCursor, PullError};
+use crate::delivery::{ClaimRequest, ClaimTarget, NamedCursor, PullError, ServedLog};
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
 /// While a node gives back so many takes, a further one without an answer stays counted. Such takes pile up while a log
 /// has no leader, and few of them hold messages. Answered takes are bounded by what their cursors may have pending.
-pub(super) const GIVEN_BACK_MAX: usize = 4_096;
+pub(super) const RELEASES_MAX: usize = 4_096;
 
 /// Messages on their way to a client. Dropping it gives back those that are not sent.
 #[must_use]
@@ -26,7 +26,7 @@ pub struct Handover {
     /// By token.
     takes: Mutex<BTreeMap<u64, Taken>>,
     /// By token, the takes of share groups, whose logs are led here.
-    acquisitions: Mutex<BTreeMap<u64, (Arc<Handle>, CursorRef)>>,
+    acquisitions: Mutex<BTreeMap<u64, (Arc<ServedLog>, CursorRef)>>,
     /// The messages below this offset are sent.
     unsent_from: i64,
     /// The verdicts that travel with the takes.
@@ -59,12 +59,12 @@ impl Handover {
     }
 
     /// Whether a drop would give back what a take or a claim has got.
-    pub fn can_give_back(&self) -> bool {
+    pub fn can_release(&self) -> bool {
         !self.takes.lock().is_empty() && self.gateway.streams.context().image().require(Level::V5).is_ok()
     }
 
     /// Notes the take of a share group, before the take is proposed.
-    pub(crate) fn note_acquisition(&self, token: u64, log: Arc<Handle>, which: CursorRef) {
+    pub(crate) fn note_acquisition(&self, token: u64, log: Arc<ServedLog>, which: CursorRef) {
         self.acquisitions.lock().insert(token, (log, which));
     }
 
@@ -120,12 +120,15 @@ impl Handover {
 
 impl Drop for Handover {
     fn drop(&mut self) {
-        for (token, (handle, which)) in std::mem::take(self.acquisitions.get_mut()) {
-            handle.give_back(which, Unsent { token, from: self.unsent_from });
+        for (token, (log, which)) in std::mem::take(self.acquisitions.get_mut()) {
+            log.release_unsent(which, Unsent { token, from: self.unsent_from });
         }
         for (token, taken) in std::mem::take(self.takes.get_mut()) {
             let unsent = Unsent { token, from: self.unsent_from };
-            self.gateway.streams.context().work("unsent deliveries", self.gateway.clone().give_back(taken, unsent));
+            self.gateway
+                .streams
+                .context()
+                .work("unsent deliveries", self.gateway.clone().release_unsent(taken, unsent));
         }
     }
 }
@@ -142,8 +145,8 @@ impl ConsumerGateway {
     }
 
     /// Tries for as long as the log has no leader.
-    async fn give_back(self, taken: Taken, unsent: Unsent) {
-        let place = self.giving_back.try_acquire();
+    async fn release_unsent(self, taken: Taken, unsent: Unsent) {
+        let place = self.release_permits.try_acquire();
         if place.is_err() && !taken.is_answered {
             return;
         }

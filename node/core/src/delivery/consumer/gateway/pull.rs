@@ -12,7 +12,7 @@ use super::ConsumerGateway;
 use crate::access::{Permit, Read};
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::stream::gateway::{StreamError, unexpected};
-use crate::delivery::{ByteLimit, CursorStart, Handover, Leased, LinePlace, NamedCursor, Page, TakeRequest};
+use crate::delivery::{ByteLimit, CursorStart, Handover, Leased, NamedCursor, Page, TakeRequest, Waiter};
 use crate::rpc::streams::{Call, CursorCall, Outcome, Pull};
 
 /// The least and the most time between two calls that only keep a cursor in use.
@@ -76,7 +76,7 @@ impl ConsumerGateway {
         Ok(())
     }
 
-    /// As [`Self::take_in_line`], with the messages that are due before the unread ones. The page may be empty though
+    /// As [`Self::take_as_waiter`], with the messages that are due before the unread ones. The page may be empty though
     /// more is left. `note` is the [digest](crate::delivery::digest) of the note by which the caller will deliver.
     pub async fn pull(
         &self,
@@ -84,19 +84,19 @@ impl ConsumerGateway {
         take: TakeRequest,
         fit: ByteLimit,
         note: u128,
-        place: Option<&LinePlace>,
+        waiter: Option<&Waiter>,
         handover: &Handover,
     ) -> Result<(Page, Leased), StreamError> {
         let token = rand::random();
         let pull = Pull { take, fit, note };
-        let call = match place.and_then(|place| place.begin_take(pull.take.count)) {
-            Some(ticket) => CursorCall::PullInLine { pull, token, ticket },
+        let call = match waiter.and_then(|waiter| waiter.begin_take(pull.take.count)) {
+            Some(waiter_id) => CursorCall::PullOrWait { pull, token, waiter_id },
             None => CursorCall::Pull { pull, token },
         };
         match handover.call(cursor, token, call).await? {
             (Outcome::Pulled(packed, leased), parts) => {
-                if let Some(place) = place {
-                    place.end_take(packed.records.len());
+                if let Some(waiter) = waiter {
+                    waiter.end_take(packed.records.len());
                 }
                 Ok((Page::unpack(packed, &parts), leased))
             }
@@ -106,7 +106,7 @@ impl ConsumerGateway {
 
     /// Keeps a cursor that has this time to expire in use, while its slow consumer neither takes nor waits in line.
     /// Returns only once the cursor is gone. Writes nothing; cancel safe.
-    pub async fn keep_in_use(&self, cursor: &Permit<Read, NamedCursor>, expires_ms: Option<i64>) -> StreamError {
+    pub async fn prevent_expiry(&self, cursor: &Permit<Read, NamedCursor>, expires_ms: Option<i64>) -> StreamError {
         let interval_ms = (expires_ms.unwrap_or(i64::MAX) / 4).clamp(USE_INTERVAL_MS_MIN, USE_INTERVAL_MS_MAX);
         loop {
             sleep(Duration::from_millis(interval_ms.unsigned_abs())).await;
@@ -116,7 +116,7 @@ impl ConsumerGateway {
         }
     }
 
-    /// One step of [`Self::keep_in_use`]. Fails only if the cursor is gone.
+    /// One step of [`Self::prevent_expiry`]. Fails only if the cursor is gone.
     pub async fn note_in_use(&self, cursor: &Permit<Read, NamedCursor>) -> Result<(), StreamError> {
         match Box::pin(self.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(Vec::new())))).await {
             Ok(_) | Err(StreamError::Unavailable(_)) => Ok(()),

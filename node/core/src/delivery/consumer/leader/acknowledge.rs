@@ -22,14 +22,14 @@ impl ConsumerLeader {
     /// Returns once the receipts are committed.
     async fn acknowledge(&self, which: CursorRef, mut receipts: Vec<Receipt>) -> Result<()> {
         if receipts.iter().any(|receipt| receipt.verdict == LeaseVerdict::Renew) {
-            self.log.named(which, |cursor, _| renew_latest(cursor, &mut receipts))?;
+            self.log.with_cursor(which, |cursor, _| renew_latest(cursor, &mut receipts))?;
         }
         let terminated = receipts.iter().filter(|receipt| receipt.verdict == LeaseVerdict::Reject);
         let last_terminated = terminated.map(|receipt| receipt.offset).max();
         self.log.settle(which, receipts).await?;
 
         if let Some(offset) = last_terminated {
-            let earlier = self.log.named(which, |cursor, _| accept_before(cursor, offset))?;
+            let earlier = self.log.with_cursor(which, |cursor, _| accept_before(cursor, offset))?;
             self.log.settle(which, Vec::from_iter(earlier)).await?;
         }
         Ok(())

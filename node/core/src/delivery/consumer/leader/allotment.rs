@@ -4,7 +4,7 @@ use model::stream::CursorRef;
 
 use super::ConsumerLeader;
 use crate::delivery::key_order::windows::{self as ordered, Windows};
-use crate::delivery::proposals::{Result, Waiting};
+use crate::delivery::proposals::{QueuedTake, Result};
 use crate::delivery::served_log::extent_of;
 use crate::delivery::wait_queue::waiters::Supply;
 use crate::rpc::streams::Outcome;
@@ -12,18 +12,18 @@ use crate::rpc::streams::Outcome;
 impl ConsumerLeader {
     /// Lowers the share of each take to what the cursor's line leaves for it. Returns false if the line has nothing
     /// to deal, and the takes keep their counts. `credit` is the cursor's once the offsets `accepted` are settled.
-    pub(crate) fn share_out(
+    pub(crate) fn allocate(
         &self,
         windows: &mut Windows,
         which: CursorRef,
-        takes: &mut [Waiting],
+        takes: &mut [QueuedTake],
         accepted: &[i64],
         credit: usize,
     ) -> Result<bool> {
         self.wait_queues.allocate(which, takes, |wanted| {
             let now_ms = self.log.wall_ms();
             let filtered = self.filters.position(which).unwrap_or(0);
-            self.log.named(which, |cursor, machine| {
+            self.log.with_cursor(which, |cursor, machine| {
                 // No entry marks the end of a pause, so the line stays behind the log until then.
                 if cursor.pause_at(now_ms).is_some() {
                     return Supply { count: 0, applied: 0, is_batched: false };
@@ -47,15 +47,15 @@ impl ConsumerLeader {
     }
 
     /// Removes the place of a take that has found enough without a deal. Its gateway would not give the place up.
-    pub(crate) fn note_undealt(&self, which: CursorRef, waiting: &Waiting, taken: usize) {
-        if let Some(ticket) = waiting.ticket
-            && taken >= if ticket.wants_rest { waiting.share } else { 1 }
+    pub(crate) fn remove_if_served(&self, which: CursorRef, queued: &QueuedTake, taken: usize) {
+        if let Some(waiter_id) = queued.waiter_id
+            && taken >= if waiter_id.wants_rest { queued.allotment } else { 1 }
         {
-            self.leave_line(which, ticket.gateway, &[ticket.number]);
+            self.remove_waiters(which, waiter_id.gateway, &[waiter_id.number]);
         }
     }
 
-    pub(super) fn leave_line(&self, which: CursorRef, gateway: u64, numbers: &[u64]) -> Outcome {
+    pub(super) fn remove_waiters(&self, which: CursorRef, gateway: u64, numbers: &[u64]) -> Outcome {
         self.wait_queues.leave(which, gateway, numbers);
         self.note_left(which);
         Outcome::Changed(0)

@@ -49,7 +49,7 @@ impl Plan {
 }
 
 impl ConsumerLeader {
-    pub(super) async fn claim_here(&self, which: CursorRef, claim: ClaimRequest, token: u64) -> Result<Outcome> {
+    pub(super) async fn claim(&self, which: CursorRef, claim: ClaimRequest, token: u64) -> Result<Outcome> {
         // A consumer that starts again relies on getting all that it owns.
         if claim.terms.own_only {
             self.log.confirm().await?;
@@ -58,15 +58,15 @@ impl ConsumerLeader {
         let (messages, next) = match &claim.of {
             ClaimTarget::Ids(ids) => (self.owned(which, ids, claim.terms.force).await?, None),
             ClaimTarget::Scan { .. } => {
-                self.log.named(which, |cursor, machine| scan(cursor, machine, &claim, token, now_ms))?
+                self.log.with_cursor(which, |cursor, machine| scan(cursor, machine, &claim, token, now_ms))?
             }
         };
 
         let ClaimRequest { consumer, terms, .. } = claim;
         if messages.is_empty()
-            && self.log.named(which, |cursor, _| cursor.has_consumer(&consumer) && !cursor.knows(token))?
+            && self.log.with_cursor(which, |cursor, _| cursor.has_consumer(&consumer) && !cursor.knows(token))?
         {
-            self.activity.see(which, consumer, now_ms);
+            self.activity.note_poll(which, consumer, now_ms);
             if !terms.own_only {
                 self.log.confirm_idle().await?;
             }
@@ -75,7 +75,7 @@ impl ConsumerLeader {
 
         let command = Command::Change(which, Change::Claim(stream::Claim { consumer, token, messages, terms }));
         let Reply::Claimed(claimed) = self.log.proposals.run(command).await? else { return Err(CallError::Retry) };
-        self.log.note_letters(which);
+        self.log.note_dead_letters(which);
         Ok(Outcome::Claimed(claimed, next))
     }
 
@@ -83,7 +83,7 @@ impl ConsumerLeader {
     async fn owned(&self, which: CursorRef, ids: &[Id], force: bool) -> Result<Vec<Position>> {
         let mut positions = Vec::new();
         for &id in ids {
-            match self.log.named(which, |cursor, _| cursor.owner(id).map(|owner| owner.offset))? {
+            match self.log.with_cursor(which, |cursor, _| cursor.owner(id).map(|owner| owner.offset))? {
                 Some(offset) => positions.push(Position { offset, id }),
                 None if force => positions.extend(self.stream.positions(&[id]).await?),
                 None => {}
@@ -92,7 +92,7 @@ impl ConsumerLeader {
         Ok(positions)
     }
 
-    pub(super) async fn claim_idle_here(
+    pub(super) async fn claim_idle(
         &self,
         which: CursorRef,
         take: TakeRequest,
@@ -100,15 +100,16 @@ impl ConsumerLeader {
         token: u64,
     ) -> Result<Outcome> {
         let now_ms = self.log.wall_ms();
-        let plan =
-            self.log.named(which, |cursor, machine| Plan::of(cursor, machine, take.count, min_idle_ms, now_ms))?;
+        let plan = self
+            .log
+            .with_cursor(which, |cursor, machine| Plan::of(cursor, machine, take.count, min_idle_ms, now_ms))?;
         let of = ClaimTarget::Ids(plan.messages.keys().copied().collect());
         let claim = ClaimRequest { consumer: take.consumer, of, terms: Terms { min_idle_ms, ..Terms::default() } };
-        let Outcome::Claimed(claimed, _) = self.claim_here(which, claim, token).await? else {
+        let Outcome::Claimed(claimed, _) = self.claim(which, claim, token).await? else {
             return Err(CallError::Retry);
         };
 
-        let mut messages: Vec<IdleMessage> = self.log.named(which, |cursor, _| {
+        let mut messages: Vec<IdleMessage> = self.log.with_cursor(which, |cursor, _| {
             let describe = |position: Position| {
                 let planned = plan.messages.get(&position.id);
                 let counted = cursor.owner(position.id).map(|owner| owner.deliveries.saturating_sub(1));

@@ -13,7 +13,7 @@ use crate::delivery::{Advisory, ConsumerEvent, StreamHandle};
 
 impl ConsumerLeader {
     /// Returns when the next message may be spent.
-    pub(crate) async fn retire_spent(&self) -> Result<Duration> {
+    pub(crate) async fn retire_exhausted(&self) -> Result<Duration> {
         let listener = self.advisory_listener.sender();
         let now_ms = self.log.wall_ms();
         let mut pause = Duration::MAX;
@@ -23,7 +23,7 @@ impl ConsumerLeader {
                 let is_reported = cursor.share().is_none();
                 let limit = cursor.rules().delivery_limit.filter(|_| listener.is_some() || !is_reported);
                 let Some(limit) = limit else { continue };
-                let (receipts, until_next) = spent(cursor, machine, now_ms);
+                let (receipts, until_next) = exhausted(cursor, machine, now_ms);
                 pause = pause.min(until_next);
                 if !receipts.is_empty() {
                     retirements.push((which, is_reported.then(|| cursor.name().to_owned()), limit, receipts));
@@ -39,15 +39,15 @@ impl ConsumerLeader {
             };
             let Ok(room) = listener.try_reserve() else { continue };
             let offsets = self.log.settle(which, receipts).await?;
-            let cursor = StreamHandle::of_queue(self.log.queue.clone()).cursor(&name);
-            room.send(Advisory { cursor, event: ConsumerEvent::Spent { offsets, delivery_limit: limit.into() } });
+            let cursor = StreamHandle::from_queue(self.log.queue.clone()).cursor(&name);
+            room.send(Advisory { cursor, event: ConsumerEvent::Exhausted { offsets, delivery_limit: limit.into() } });
         }
         Ok(pause)
     }
 }
 
 /// The verdicts for up to a page of spent messages that are due, and how long it is until a further lease ends.
-fn spent(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> (Vec<Receipt>, Duration) {
+fn exhausted(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> (Vec<Receipt>, Duration) {
     let mut receipts = Vec::new();
     for offset in cursor.due(i64::MAX, machine.extent()).filter(|offset| *offset >= machine.log_start()) {
         let Some(((_, owner), lease)) = cursor.leased(offset).zip(cursor.lease(offset)) else { continue };

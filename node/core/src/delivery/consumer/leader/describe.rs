@@ -15,16 +15,16 @@ use crate::rpc::streams::{CallError, PendingQuery};
 const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl ConsumerLeader {
-    pub(super) async fn view_here(&self, which: CursorRef) -> Result<NamedCursorView> {
+    pub(super) async fn view(&self, which: CursorRef) -> Result<NamedCursorView> {
         // A client waits for as many messages as it is told of, so none that is too old may count.
         let _or_later = Box::pin(self.stream.trim_by_age()).await;
         let outcome = self.filters.apply_filter(which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
         let filtered = self.filters.position(which).unwrap_or(0);
-        let known = self.log.named(which, |cursor, machine| {
+        let known = self.log.with_cursor(which, |cursor, machine| {
             cursor.unread_before(filtered, machine.stream(), machine.stable_extent())
         })?;
 
-        let counting = Box::pin(self.filters.unread_passing(which, filtered));
+        let counting = Box::pin(self.filters.unread_matches(which, filtered));
         let passing_max = match outcome {
             // Every unread offset is a message.
             Ok(i64::MAX) => u64::MAX,
@@ -34,7 +34,7 @@ impl ConsumerLeader {
             // A cursor that is too full to skip must still be seen, and closed.
             _ => timeout(COUNT_TIMEOUT, counting).await.ok().and_then(Result::ok).unwrap_or(u64::MAX),
         };
-        self.log.named(which, |cursor, machine| {
+        self.log.with_cursor(which, |cursor, machine| {
             let view = cursor.view(machine.stream(), extent_of(cursor, machine));
             NamedCursorView { unread: view.unread.min(passing_max), ..view }
         })

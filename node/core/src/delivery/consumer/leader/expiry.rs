@@ -6,6 +6,7 @@ use model::stream::{CursorRef, Leases};
 use tokio::time::Instant;
 
 use super::ConsumerLeader;
+use crate::delivery::leases::millis;
 use crate::delivery::proposals::Result;
 
 /// The time between two checks of a cursor that only its waiting consumers keep in use.
@@ -49,7 +50,7 @@ impl ConsumerLeader {
     /// Starts a push consumer's time to expire, if its last subscriber has left the line.
     pub(super) fn note_left(&self, which: CursorRef) {
         let is_expiring_push = |leases: &Leases| leases.pushes_to.is_some() && leases.expires_ms.is_some();
-        let may_expire = self.log.named(which, |cursor, _| cursor.leases().is_some_and(is_expiring_push));
+        let may_expire = self.log.with_cursor(which, |cursor, _| cursor.leases().is_some_and(is_expiring_push));
         if may_expire == Ok(true) && !self.wait_queues.is_awaited(which) {
             let mut usage = self.usage.lock();
             usage.used.insert(which, Instant::now());
@@ -89,8 +90,4 @@ impl ConsumerLeader {
     pub(crate) fn take_until_expiry(&self) -> Option<Duration> {
         self.usage.lock().until_expiry.take()
     }
-}
-
-fn millis(count: i64) -> Duration {
-    Duration::from_millis(count.clamp(0, model::limits::QUEUE_MS_MAX).unsigned_abs())
 }

@@ -17,7 +17,7 @@ impl ConsumerLeader {
             for (which, cursor) in machine.stream().cursors() {
                 let Some(until_ms) = cursor.leases().and_then(|leases| leases.paused_until_ms) else { continue };
                 let report = || {
-                    let cursor = StreamHandle::of_queue(self.log.queue.clone()).cursor(cursor.name());
+                    let cursor = StreamHandle::from_queue(self.log.queue.clone()).cursor(cursor.name());
                     listener
                         .try_send(Advisory { cursor, event: ConsumerEvent::Pause { until_ms: Some(until_ms) } })
                         .is_ok()

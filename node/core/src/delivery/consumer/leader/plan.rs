@@ -10,19 +10,19 @@ use model::stream::{self, Change, Command, Cursor, CursorRef, Leases, Position, 
 use super::ConsumerLeader;
 use crate::delivery::key_order::windows::{self as ordered, Windows};
 use crate::delivery::page::{Fetched, PAGE_BYTES, PAGE_MAX};
-use crate::delivery::proposals::{Result, Taken, Waiting};
+use crate::delivery::proposals::{QueuedTake, Result, TakeResult};
 use crate::delivery::served_log::{extent_of, seen};
 use crate::delivery::{
-    Acquired, ByteLimit, Delivery, Handle, Page, PullError, ReadWatermark, StreamEntry, TakeRequest,
+    Acquired, ByteLimit, DeliveryNumbers, Page, PullError, ReadWatermark, ServedLog, StreamEntry, TakeRequest,
 };
 use crate::log::StoredBatch;
 use crate::rpc::streams::CallError;
 
-pub(crate) struct Planned {
+pub(crate) struct PlannedTake {
     pub(crate) which: CursorRef,
-    pub(crate) waiting: Waiting,
+    pub(crate) queued: QueuedTake,
     pub(crate) entries: Vec<StreamEntry>,
-    pub(crate) portion: Portion,
+    pub(crate) selection: BatchSelection,
     pub(crate) skipped: Ranges,
     pub(crate) seen: ReadWatermark,
     /// The plan has left messages that could be handed out.
@@ -31,14 +31,14 @@ pub(crate) struct Planned {
 
 /// What the take of a share group has instead of entries.
 #[derive(Default)]
-pub(crate) struct Portion {
+pub(crate) struct BatchSelection {
     pub(crate) messages: Vec<Position>,
     pub(crate) batches: Vec<StoredBatch>,
 }
 
 /// The next unread offsets of a cursor.
 #[derive(Default)]
-pub(crate) struct Unread {
+pub(crate) struct UnreadOffsets {
     /// Ascending.
     pub(crate) offsets: Vec<i64>,
     /// The ranges of removed records among them.
@@ -46,10 +46,10 @@ pub(crate) struct Unread {
     pub(crate) has_more: bool,
 }
 
-impl Planned {
+impl PlannedTake {
     pub(crate) fn command(&self) -> Command {
-        let Waiting { take: TakeRequest { consumer, .. }, token, .. } = &self.waiting;
-        let mut messages = self.portion.messages.clone();
+        let QueuedTake { take: TakeRequest { consumer, .. }, token, .. } = &self.queued;
+        let mut messages = self.selection.messages.clone();
         messages.extend(self.entries.iter().map(|entry| entry.position));
         let take = stream::Take { consumer: consumer.clone(), token: *token, skipped: self.skipped.clone(), messages };
         Command::Change(self.which, Change::Take(take))
@@ -62,26 +62,26 @@ impl Planned {
     }
 
     /// Answers a take that would change nothing.
-    pub(crate) fn answer_idle(self) {
-        let taken = Taken { page: self.page(Vec::new()), acquired: Acquired::default() };
-        let _gone = self.waiting.responder.send(Ok(taken));
+    pub(crate) fn complete_empty(self) {
+        let taken = TakeResult { page: self.page(Vec::new()), acquired: Acquired::default() };
+        let _gone = self.queued.responder.send(Ok(taken));
     }
 
     /// The messages of the portion that apply has given to this take.
-    fn acquired(&mut self, log: &Handle) -> Result<Acquired> {
-        let Portion { messages, batches } = std::mem::take(&mut self.portion);
+    fn acquired(&mut self, log: &ServedLog) -> Result<Acquired> {
+        let BatchSelection { messages, batches } = std::mem::take(&mut self.selection);
         let Some((first, last)) = messages.first().zip(messages.last()) else { return Ok(Acquired::default()) };
-        log.named(self.which, |cursor, _| {
+        log.with_cursor(self.which, |cursor, _| {
             let leased = cursor.leased_ranges(first.offset, last.offset + 1);
-            Acquired::of(batches, leased.filter(|range| range.token == self.waiting.token))
+            Acquired::of(batches, leased.filter(|range| range.token == self.queued.token))
         })
     }
 }
 
-impl Waiting {
+impl QueuedTake {
     /// How many of the first entries the take gets. An entry without one of the exact `sizes` is estimated.
-    fn share_of(&self, entries: &VecDeque<StreamEntry>, sizes: &BTreeMap<i64, usize>) -> usize {
-        let count = self.share.min(entries.len());
+    fn fitting_count(&self, entries: &VecDeque<StreamEntry>, sizes: &BTreeMap<i64, usize>) -> usize {
+        let count = self.allotment.min(entries.len());
         let Some(ByteLimit { bytes, overhead, is_strict }) = self.fit else { return count };
 
         let names = overhead.saturating_sub(ByteLimit::DELIVERY_BYTES);
@@ -98,13 +98,13 @@ impl Waiting {
     /// Whether the take should be repeated at once; `None` if the line has no say in that. A consumer that will not
     /// wait asks until the others have taken their shares, since one of them may be gone.
     fn goes_on(&self, taken: usize) -> Option<bool> {
-        (self.is_rationed && taken == self.share).then_some(taken == 0 && self.ticket.is_none())
+        (self.is_capped && taken == self.allotment).then_some(taken == 0 && self.waiter_id.is_none())
     }
 }
 
-impl Unread {
+impl UnreadOffsets {
     pub(crate) fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
-        let mut unread = Unread::default();
+        let mut unread = UnreadOffsets::default();
         for (mut from, to) in cursor.unread(extent_of(cursor, machine)) {
             for (first, end) in machine.stream().present(from, to).chain([(to, to)]) {
                 if from < first {
@@ -113,7 +113,7 @@ impl Unread {
                 let room = count - unread.offsets.len();
                 unread.offsets.extend((first..end).take(room));
                 if end - first > room as i64 || unread.removed.len() >= PAGE_MAX {
-                    return Unread { has_more: true, ..unread };
+                    return UnreadOffsets { has_more: true, ..unread };
                 }
                 from = end;
             }
@@ -126,7 +126,7 @@ impl Unread {
         let mut offsets = ordered::free(window, cursor, machine, count + 1);
         let has_more = offsets.len() > count || window.can_read(extent_of(cursor, machine).next);
         offsets.truncate(count);
-        Unread { offsets, has_more, ..Unread::of(cursor, machine, 0) }
+        UnreadOffsets { offsets, has_more, ..UnreadOffsets::of(cursor, machine, 0) }
     }
 }
 
@@ -139,11 +139,11 @@ impl ConsumerLeader {
         count: usize,
         accepted: &[i64],
         credit: usize,
-    ) -> Result<(Unread, Fetched)> {
+    ) -> Result<(UnreadOffsets, Fetched)> {
         let now_ms = self.log.wall_ms();
-        let (unread, due, progress, filter) = self.log.named(which, |cursor, machine| {
+        let (unread, due, progress, filter) = self.log.with_cursor(which, |cursor, machine| {
             if cursor.pause_at(now_ms).is_some() {
-                return (Unread::default(), BTreeSet::new(), cursor.progress(), Vec::new());
+                return (UnreadOffsets::default(), BTreeSet::new(), cursor.progress(), Vec::new());
             }
             let is_repeatable =
                 |offset: &i64| cursor.leased(*offset).is_some_and(|(_, owner)| !cursor.is_spent(&owner));
@@ -152,8 +152,8 @@ impl ConsumerLeader {
 
             let new = (count - due.len()).min(credit);
             let mut unread = match windows.of(which) {
-                Some(window) => Unread::free(window, cursor, machine, new),
-                None => Unread::of(cursor, machine, new),
+                Some(window) => UnreadOffsets::free(window, cursor, machine, new),
+                None => UnreadOffsets::of(cursor, machine, new),
             };
             unread.has_more = (unread.has_more && credit > new) || due.len() == count;
             unread.offsets.extend(&due);
@@ -174,16 +174,16 @@ impl ConsumerLeader {
         &self,
         windows: &mut Windows,
         which: CursorRef,
-        mut takes: Vec<Waiting>,
+        mut takes: Vec<QueuedTake>,
         accepted: &[i64],
-    ) -> Result<Vec<Planned>> {
-        let count = takes.iter().map(|waiting| waiting.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
+    ) -> Result<Vec<PlannedTake>> {
+        let count = takes.iter().map(|queued| queued.take.count.clamp(1, PAGE_MAX)).sum::<usize>().min(PAGE_MAX);
         let seen = self.log.machine(seen)?;
         windows.read_ahead(&self.log, which, count).await?;
-        let credit = self.log.named(which, |cursor, _| cursor.credit_after(accepted))?;
-        let is_dealt = self.share_out(windows, which, &mut takes, accepted, credit)?;
+        let credit = self.log.with_cursor(which, |cursor, _| cursor.credit_after(accepted))?;
+        let is_allocated = self.allocate(windows, which, &mut takes, accepted, credit)?;
         // One message beyond the shares shows whether more are left.
-        let count = count.min(takes.iter().map(|waiting| waiting.share.min(PAGE_MAX)).sum::<usize>() + 1);
+        let count = count.min(takes.iter().map(|queued| queued.allotment.min(PAGE_MAX)).sum::<usize>() + 1);
         let (mut unread, mut fetched) = self.read_unread(windows, which, count, accepted, credit).await?;
         // Compaction or a transaction has left a gap, which may be wide.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
@@ -200,30 +200,31 @@ impl ConsumerLeader {
         let sizes = self.delivery_sizes(which, &takes, &fetched.entries)?;
         let mut left = VecDeque::from(fetched.entries);
         let mut planned = Vec::new();
-        for waiting in takes {
-            let entries: Vec<StreamEntry> = left.drain(..waiting.share_of(&left, &sizes)).collect();
+        for queued in takes {
+            let entries: Vec<StreamEntry> = left.drain(..queued.fitting_count(&left, &sizes)).collect();
             if entries.is_empty()
-                && waiting.share > 0
+                && queued.allotment > 0
                 && !left.is_empty()
-                && !self.log.named(which, |cursor, _| cursor.knows(waiting.token))?
+                && !self.log.with_cursor(which, |cursor, _| cursor.knows(queued.token))?
             {
-                let _gone = waiting.responder.send(Err(PullError::TooLarge.into()));
+                let _gone = queued.responder.send(Err(PullError::TooLarge.into()));
                 continue;
             }
-            if !is_dealt {
-                self.note_undealt(which, &waiting, entries.len());
+            if !is_allocated {
+                self.remove_if_served(which, &queued, entries.len());
             }
-            let is_known =
-                |cursor: &Cursor| cursor.has_consumer(&waiting.take.consumer) && !cursor.knows(waiting.token);
-            let is_idle =
-                entries.is_empty() && skipped.is_empty() && self.log.named(which, |cursor, _| is_known(cursor))?;
+            let is_known = |cursor: &Cursor| cursor.has_consumer(&queued.take.consumer) && !cursor.knows(queued.token);
+            let is_idle = entries.is_empty()
+                && skipped.is_empty()
+                && self.log.with_cursor(which, |cursor, _| is_known(cursor))?;
 
-            let skipped = joined(std::mem::take(&mut skipped));
-            let has_more = waiting.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
-            let one = Planned { which, waiting, entries, portion: Portion::default(), skipped, seen, has_more };
+            let skipped = merge_ranges(std::mem::take(&mut skipped));
+            let has_more = queued.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
+            let one =
+                PlannedTake { which, queued, entries, selection: BatchSelection::default(), skipped, seen, has_more };
             if is_idle {
-                self.activity.see(which, one.waiting.take.consumer.clone(), self.log.wall_ms());
-                one.answer_idle();
+                self.activity.note_poll(which, one.queued.take.consumer.clone(), self.log.wall_ms());
+                one.complete_empty();
             } else {
                 planned.push(one);
             }
@@ -235,13 +236,13 @@ impl ConsumerLeader {
     fn delivery_sizes(
         &self,
         which: CursorRef,
-        takes: &[Waiting],
+        takes: &[QueuedTake],
         entries: &[StreamEntry],
     ) -> Result<BTreeMap<i64, usize>> {
-        if !takes.iter().any(|waiting| waiting.fit.is_some_and(|fit| fit.is_strict)) {
+        if !takes.iter().any(|queued| queued.fit.is_some_and(|fit| fit.is_strict)) {
             return Ok(BTreeMap::new());
         }
-        self.log.named(which, |cursor, machine| {
+        self.log.with_cursor(which, |cursor, machine| {
             let is_headers_only = cursor.leases().is_some_and(Leases::is_headers_only);
             let mut unread = cursor.unread_before(i64::MAX, machine.stream(), machine.stable_extent());
             let mut sizes = BTreeMap::new();
@@ -250,17 +251,21 @@ impl ConsumerLeader {
                 let earlier = cursor.leased(offset).map(|(_, owner)| owner.deliveries);
                 unread = unread.saturating_sub(u64::from(earlier.is_none()));
 
-                let delivery = Delivery { count: earlier.unwrap_or(0) + 1, sequence };
+                let delivery = DeliveryNumbers { count: earlier.unwrap_or(0) + 1, sequence };
                 sizes.insert(offset, self.log.delivery_size(entry, delivery, unread, is_headers_only));
             }
             sizes
         })
     }
 
-    pub(crate) async fn answer(&self, mut planned: Planned, reply: std::result::Result<Reply, StreamRefusal>) {
+    pub(crate) async fn complete_take(
+        &self,
+        mut planned: PlannedTake,
+        reply: std::result::Result<Reply, StreamRefusal>,
+    ) {
         self.note_room(planned.which, &reply);
         let entries = match reply {
-            Ok(Reply::Claimed(_)) if !planned.portion.messages.is_empty() => Ok(Vec::new()),
+            Ok(Reply::Claimed(_)) if !planned.selection.messages.is_empty() => Ok(Vec::new()),
             Ok(Reply::Claimed(taken))
                 if taken.messages.iter().eq(planned.entries.iter().map(|entry| &entry.position)) =>
             {
@@ -275,13 +280,13 @@ impl ConsumerLeader {
             Err(refusal) => Err(refusal.into()),
         };
         let taken = entries
-            .and_then(|entries| Ok(Taken { page: planned.page(entries), acquired: planned.acquired(&self.log)? }));
-        let _gone = planned.waiting.responder.send(taken);
+            .and_then(|entries| Ok(TakeResult { page: planned.page(entries), acquired: planned.acquired(&self.log)? }));
+        let _gone = planned.queued.responder.send(taken);
     }
 }
 
 /// Takes ranges in any order. They may overlap, since a seek can make a due message unread too.
-pub(crate) fn joined(mut ranges: Vec<(i64, i64)>) -> Ranges {
+pub(crate) fn merge_ranges(mut ranges: Vec<(i64, i64)>) -> Ranges {
     ranges.sort_unstable();
     ranges.dedup_by(|later, earlier| {
         let overlaps = later.0 < earlier.1;

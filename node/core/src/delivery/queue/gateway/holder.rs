@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicUsize;
 use model::cursor::ackset::Verdict;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::delivery::queue::answers::NotAdmitted;
-use crate::delivery::queue::standing::{Place, Standing};
+use crate::delivery::queue::responses::NotAdmitted;
+use crate::delivery::queue::sync_state::{Rank, SyncState};
 use crate::delivery::types::{AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
 use crate::rpc::queues::{ConsumerRefused, ConsumerState, Hold};
 
@@ -31,7 +31,7 @@ impl Held {
 }
 
 #[derive(Default)]
-pub(super) struct Watchers {
+pub(super) struct ConsumerSignals {
     /// Fires once the consumer has left and all its messages are requeued or settled.
     pub(super) departed: Option<oneshot::Sender<()>>,
     /// Fires if the leader redelivers this consumer's messages because this node was silent.
@@ -51,8 +51,8 @@ pub(super) struct Consumer {
     pub(super) unread: Arc<AtomicUsize>,
     pub(super) events: mpsc::UnboundedSender<QueueEvent>,
     joined: Option<oneshot::Sender<Result<(), ConsumeError>>>,
-    pub(super) watchers: Watchers,
-    pub(super) place: Option<Place>,
+    pub(super) signals: ConsumerSignals,
+    pub(super) rank: Option<Rank>,
 }
 
 impl Consumer {
@@ -74,8 +74,8 @@ impl Consumer {
             unread: Arc::default(),
             events,
             joined: Some(joined),
-            watchers: Watchers::default(),
-            place: None,
+            signals: ConsumerSignals::default(),
+            rank: None,
         }
     }
 
@@ -98,9 +98,9 @@ impl Consumer {
         self.joined.is_some()
     }
 
-    pub(super) fn standing(&self, with_holds: bool) -> Standing {
+    pub(super) fn sync_state(&self, with_holds: bool) -> SyncState {
         let settles = with_holds && self.held.values().any(|held| held.settled.is_some());
-        Standing { joins: self.joins(), settles, place: self.place, renews: self.answer_delay != AnswerDelay::None }
+        SyncState { joins: self.joins(), settles, rank: self.rank, renews: self.answer_delay != AnswerDelay::None }
     }
 
     /// Reports the outcome of joining. Only the first call has an effect.
@@ -117,7 +117,7 @@ impl Consumer {
             NotAdmitted::Exclusive => self.finish_join(Err(ConsumeError::Exclusive)),
             NotAdmitted::MessagesLost => {
                 let lost = MessagesLost { queue: queue.to_owned() };
-                match self.watchers.lost.take() {
+                match self.signals.lost.take() {
                     Some(watcher) => drop(watcher.send(lost)),
                     None => drop(self.events.send(QueueEvent::Cancelled(lost.to_string()))),
                 }

@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub use self::subscription::Subscription;
 use self::subscription::pump;
 use super::LEADER_TIMEOUT;
-use super::state::{Doubt, GotOne, Pending, Published, Report, State, Waiting, bytes_of};
+use super::state::{Doubt, GetOutcome, PendingSettlement, Published, QueuedPublish, State, SyncReport, bytes_of};
 use crate::delivery::context::DeliveryContext;
-use crate::delivery::queue::answers::MAYBE_APPENDED;
-use crate::delivery::queue::standing;
+use crate::delivery::queue::responses::MAYBE_APPENDED;
+use crate::delivery::queue::sync_state;
 use crate::delivery::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
 use crate::log::linger::{Linger, Patience};
 use crate::peer::link::Failure;
@@ -56,10 +56,10 @@ pub(crate) struct Link {
 /// A finished request with its response or failure.
 enum Completed {
     /// With the term of the leader that was asked.
-    Published(Vec<Waiting>, u64, Answer),
-    ConsumersSynced(Report, Answer),
-    Settled(u64, Vec<Pending>, Answer),
-    Got(u64, (u64, oneshot::Sender<GotOne>), Answer),
+    Published(Vec<QueuedPublish>, u64, Answer),
+    ConsumersSynced(SyncReport, Answer),
+    Settled(u64, Vec<PendingSettlement>, Answer),
+    Got(u64, (u64, oneshot::Sender<GetOutcome>), Answer),
 }
 
 struct InFlight {
@@ -121,7 +121,7 @@ impl Link {
         id: Option<WantedId>,
     ) -> Result<oneshot::Receiver<Published>, PublishError> {
         let (responder, outcome) = oneshot::channel();
-        let waiting = Waiting { message, id, since: Instant::now(), responder, doubt: None, floor: None };
+        let waiting = QueuedPublish { message, id, since: Instant::now(), responder, doubt: None, floor: None };
         self.change(|state| state.publish(waiting, self.context.config().limits.request_memory_bytes)).map(|()| outcome)
     }
 
@@ -139,7 +139,7 @@ impl Link {
         Ok((Subscription::new(self.clone(), consumer), joined))
     }
 
-    pub(super) fn get(self: &Arc<Self>) -> Result<(Subscription, oneshot::Receiver<GotOne>), ConsumeError> {
+    pub(super) fn get(self: &Arc<Self>) -> Result<(Subscription, oneshot::Receiver<GetOutcome>), ConsumeError> {
         let (responder, got) = oneshot::channel();
         let consumer =
             self.change(|state| if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.get(responder)) })?;
@@ -343,8 +343,8 @@ impl Link {
         }
         let attachment = state.attachment(self.session);
         let report = state.report(&consumers);
-        let standings = standing::to_parts(state.standings(&consumers, all));
-        let answer = self.send(leader, Request::SyncConsumers { attachment, all, consumers, gone }, standings);
+        let sync_states = sync_state::to_parts(state.sync_states(&consumers, all));
+        let answer = self.send(leader, Request::SyncConsumers { attachment, all, consumers, gone }, sync_states);
         in_flight.all.push(Box::pin(async move { Completed::ConsumersSynced(report, answer.await) }));
     }
 
@@ -390,7 +390,7 @@ impl Link {
         };
         let mut parts: Vec<Bytes> = waiting.iter().map(|waiting| waiting.message.batch.clone()).collect();
         if waiting.iter().any(|waiting| waiting.floor.is_some()) {
-            parts.extend(standing::to_parts(Vec::from_iter(waiting.iter().map(|waiting| waiting.floor))));
+            parts.extend(sync_state::to_parts(Vec::from_iter(waiting.iter().map(|waiting| waiting.floor))));
         }
         let answer = self.send(leader, request, parts);
         in_flight.all.push(Box::pin(async move {
@@ -426,7 +426,7 @@ impl Link {
                          not respond to the queue's leader"
                     );
                 }
-                if state.synced(&report, standing::from_parts(&parts).as_ref()) {
+                if state.synced(&report, sync_state::from_parts(&parts).as_ref()) {
                     in_flight.pauses.reset();
                 } else {
                     in_flight.wait();
@@ -470,11 +470,11 @@ impl Link {
 /// Reports each outcome to its publisher. Returns the messages to send again: those not appended and those in doubt.
 /// Raises the link's `floor` above the confirmed records, for a node that has no replica.
 fn published(
-    mut waiting: Vec<Waiting>,
+    mut waiting: Vec<QueuedPublish>,
     answer: Answer,
     floor: &mut i64,
     doubt: impl Fn(String) -> Doubt,
-) -> Vec<Waiting> {
+) -> Vec<QueuedPublish> {
     let sent_floor = *floor;
     let outcomes = match answer {
         Ok((Response::Appended(outcomes), _)) => outcomes,
@@ -533,10 +533,10 @@ mod tests {
 
     type Outcome = oneshot::Receiver<Published>;
 
-    fn waiting(unconfirmed: bool) -> (Waiting, Outcome) {
+    fn waiting(unconfirmed: bool) -> (QueuedPublish, Outcome) {
         let (responder, outcome) = oneshot::channel();
         let message = Message { batch: Bytes::from_static(b"x"), options: PublishOptions::default(), unconfirmed };
-        (Waiting { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, outcome)
+        (QueuedPublish { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, outcome)
     }
 
     const LEADS_ON: Duration = Duration::from_secs(1);
@@ -554,7 +554,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_record_that_may_be_appended_gets_a_floor_and_keeps_its_first() {
-        let records = (0..3).map(|_| Waiting { id: Some(WantedId::Next), ..waiting(false).0 }).collect();
+        let records = (0..3).map(|_| QueuedPublish { id: Some(WantedId::Next), ..waiting(false).0 }).collect();
         let doubt = |why| Doubt { term: 3, until: Instant::now(), why };
         let stored = Ok(Some(Position { offset: 8, id: Id::ZERO }));
         let response = Response::Appended(vec![stored, Err(MAYBE_APPENDED), Err(Unpublished::NotHere)]);

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::holder::{Consumer, Held, UNREAD_MAX, departed_state, holds};
-use crate::delivery::queue::answers::NotAdmitted;
-use crate::delivery::queue::standing::{Places, Standings};
+use crate::delivery::queue::responses::NotAdmitted;
+use crate::delivery::queue::sync_state::{Ranks, SyncStates};
 use crate::delivery::types::{
     AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, Delivered, Message, MessagesLost, PublishError, QueueEvent,
 };
@@ -34,7 +34,7 @@ const SETTLED_MAX: usize = 4_096;
 pub(super) type Published = Result<Option<Position>, PublishError>;
 
 /// A message that is not confirmed.
-pub(super) struct Waiting {
+pub(super) struct QueuedPublish {
     pub(super) message: Message,
     pub(super) id: Option<WantedId>,
     pub(super) since: Instant,
@@ -45,7 +45,7 @@ pub(super) struct Waiting {
     pub(super) floor: Option<i64>,
 }
 
-impl Waiting {
+impl QueuedPublish {
     /// Notes that a leader may have appended the message, at `floor` or later.
     pub(super) fn note_floor(&mut self, floor: i64) {
         self.floor = self.floor.or(self.id.and(Some(floor)));
@@ -63,11 +63,11 @@ pub(super) struct Doubt {
 }
 
 /// The message and the number still ready, or `None` if no message is ready.
-pub(super) type GotOne = Result<Option<(Delivered, u64)>, ConsumeError>;
+pub(super) type GetOutcome = Result<Option<(Delivered, u64)>, ConsumeError>;
 
 /// A settlement, and which delivery it is of.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingSettlement {
     pub(super) settled: Settled,
     serial: u64,
     /// Its number in [`Progress`], unless it is an acknowledgement that nobody awaits.
@@ -100,7 +100,7 @@ impl Progress {
 }
 
 /// What one `SyncConsumers` request reported, kept until its response arrives.
-pub(super) struct Report {
+pub(super) struct SyncReport {
     /// Its number in [`Progress`].
     number: u64,
     pub(super) attachment: u64,
@@ -139,11 +139,11 @@ pub(super) struct State {
     /// Consumers to report in the next sync.
     changed: BTreeSet<u64>,
     gone: BTreeSet<u64>,
-    settling: VecDeque<Pending>,
+    settling: VecDeque<PendingSettlement>,
     pub(super) progress: Progress,
-    publishes: VecDeque<Waiting>,
+    publishes: VecDeque<QueuedPublish>,
     publish_bytes: usize,
-    gets: VecDeque<(u64, oneshot::Sender<GotOne>)>,
+    gets: VecDeque<(u64, oneshot::Sender<GetOutcome>)>,
     attachment: AttachmentState,
     /// Why the link has ended, if it has.
     over: Option<String>,
@@ -213,7 +213,7 @@ impl State {
     }
 
     /// Queues a get. Returns the number of the consumer that will hold the message.
-    pub(super) fn get(&mut self, responder: oneshot::Sender<GotOne>) -> u64 {
+    pub(super) fn get(&mut self, responder: oneshot::Sender<GetOutcome>) -> u64 {
         let number = self.add(Consumer::asking());
         self.gets.push_back((number, responder));
         number
@@ -228,10 +228,10 @@ impl State {
     /// Resolves once the consumer has left and all its messages are requeued or settled.
     /// `None` if it has a watcher already.
     pub(super) fn watch_departure(&mut self, number: u64) -> Option<oneshot::Receiver<()>> {
-        let watchers = &mut self.consumers.get_mut(&number)?.watchers;
+        let signals = &mut self.consumers.get_mut(&number)?.signals;
         let (finished, receiver) = oneshot::channel();
-        watchers.departed.is_none().then(|| {
-            watchers.departed = Some(finished);
+        signals.departed.is_none().then(|| {
+            signals.departed = Some(finished);
             receiver
         })
     }
@@ -240,7 +240,7 @@ impl State {
     pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<MessagesLost> {
         let (lost, receiver) = oneshot::channel();
         if let Some(consumer) = self.consumers.get_mut(&number) {
-            consumer.watchers.lost = Some(lost);
+            consumer.signals.lost = Some(lost);
         }
         receiver
     }
@@ -282,7 +282,7 @@ impl State {
         self.changed.remove(&number);
         if let Some(mut consumer) = self.consumers.remove(&number).filter(|_| !self.is_over()) {
             self.gone.insert(number);
-            self.departing.extend(consumer.watchers.departed.take().map(|finished| (number, finished)));
+            self.departing.extend(consumer.signals.departed.take().map(|finished| (number, finished)));
             consumer.held.retain(|_, held| held.settled.is_some());
             if !consumer.held.is_empty() {
                 self.departed.insert(number, consumer.held);
@@ -309,12 +309,12 @@ impl State {
         let settled = Settled { consumer: number, offset, failures: held.failures, verdict };
         if self.over.is_none() {
             let verdict = is_awaited.then(|| self.progress.next_verdict());
-            self.settling.push_back(Pending { settled, serial: held.serial, verdict });
+            self.settling.push_back(PendingSettlement { settled, serial: held.serial, verdict });
         }
     }
 
     /// A message without a confirm may exceed the link's bound by `budget_bytes`, all that clients can have sent.
-    pub(super) fn publish(&mut self, waiting: Waiting, budget_bytes: usize) -> Result<(), PublishError> {
+    pub(super) fn publish(&mut self, waiting: QueuedPublish, budget_bytes: usize) -> Result<(), PublishError> {
         if self.is_over() {
             return Err(PublishError::NotFound);
         }
@@ -331,10 +331,10 @@ impl State {
     }
 
     /// Takes the publishes that have waited for `max` or longer. One without a confirm stays while it is awaited.
-    pub(super) fn take_expired(&mut self, now: Instant, max: Duration) -> Vec<Waiting> {
+    pub(super) fn take_expired(&mut self, now: Instant, max: Duration) -> Vec<QueuedPublish> {
         let max = if planted::is(Bug::BlockedPublishDropped) { max / 30 } else { max };
         let old = self.publishes.iter().take_while(|waiting| now.duration_since(waiting.since) >= max).count();
-        let is_late = |waiting: &Waiting| {
+        let is_late = |waiting: &QueuedPublish| {
             !waiting.message.unconfirmed || waiting.responder.is_closed() || planted::is(Bug::BlockedPublishDropped)
         };
         if !self.publishes.iter().take(old).any(is_late) {
@@ -350,7 +350,7 @@ impl State {
     /// Whether publishing to the leader of `term` may go on. Messages in doubt wait for a later term. If the same
     /// leader outlasts the wait, those that await a confirm fail and the others are sent again.
     pub(super) fn settle_doubts(&mut self, term: u64, now: Instant) -> bool {
-        let is_in_doubt = |one: &&Waiting| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
+        let is_in_doubt = |one: &&QueuedPublish| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
         let Some(until) = self.publishes.front().filter(is_in_doubt).and_then(|one| Some(one.doubt.as_ref()?.until))
         else {
             return true;
@@ -374,7 +374,7 @@ impl State {
         self.publish_bytes
     }
 
-    pub(super) fn take_publishes(&mut self) -> Vec<Waiting> {
+    pub(super) fn take_publishes(&mut self) -> Vec<QueuedPublish> {
         let mut taken = Vec::new();
         let mut bytes = 0;
         while let Some(next) = self.publishes.front() {
@@ -389,26 +389,26 @@ impl State {
     }
 
     /// Puts publishes back at the front, in their order.
-    pub(super) fn publish_again(&mut self, again: Vec<Waiting>) {
+    pub(super) fn publish_again(&mut self, again: Vec<QueuedPublish>) {
         for waiting in again.into_iter().rev() {
             self.publish_bytes += waiting.message.batch.len();
             self.publishes.push_front(waiting);
         }
     }
 
-    pub(super) fn take_settlements(&mut self) -> Vec<Pending> {
+    pub(super) fn take_settlements(&mut self) -> Vec<PendingSettlement> {
         let count = self.settling.len().min(SETTLED_MAX);
         self.settling.drain(..count).collect()
     }
 
     /// Puts settlements that may not be committed back at the front.
-    pub(super) fn settle_again(&mut self, again: Vec<Pending>) {
+    pub(super) fn settle_again(&mut self, again: Vec<PendingSettlement>) {
         again.into_iter().rev().for_each(|pending| self.settling.push_front(pending));
     }
 
     /// Forgets deliveries whose settlement is committed.
-    pub(super) fn settled(&mut self, done: &[Pending]) {
-        for Pending { settled, serial, verdict } in done {
+    pub(super) fn settled(&mut self, done: &[PendingSettlement]) {
+        for PendingSettlement { settled, serial, verdict } in done {
             if let Some(verdict) = verdict {
                 self.progress.uncommitted.remove(verdict);
             }
@@ -422,11 +422,11 @@ impl State {
         self.gone.extend(self.departed.extract_if(.., |_, held| held.is_empty()).map(|(number, _)| number));
     }
 
-    pub(super) fn take_gets(&mut self) -> Vec<(u64, oneshot::Sender<GotOne>)> {
+    pub(super) fn take_gets(&mut self) -> Vec<(u64, oneshot::Sender<GetOutcome>)> {
         self.gets.drain(..).collect()
     }
 
-    pub(super) fn get_again(&mut self, number: u64, responder: oneshot::Sender<GotOne>) {
+    pub(super) fn get_again(&mut self, number: u64, responder: oneshot::Sender<GetOutcome>) {
         if self.consumers.contains_key(&number) {
             self.gets.push_back((number, responder));
         }
@@ -452,9 +452,9 @@ impl State {
     }
 
     /// Notes a sync of these consumers.
-    pub(super) fn report(&mut self, consumers: &[ConsumerState]) -> Report {
+    pub(super) fn report(&mut self, consumers: &[ConsumerState]) -> SyncReport {
         self.progress.reported += 1;
-        Report {
+        SyncReport {
             number: self.progress.reported,
             attachment: self.attachment.number,
             consumers: consumers.iter().map(|state| state.consumer).collect(),
@@ -469,12 +469,12 @@ impl State {
     }
 
     /// `with_holds` says that the sync lists the messages that each consumer holds.
-    pub(super) fn standings(&self, consumers: &[ConsumerState], with_holds: bool) -> Standings {
-        let standing = |state: &ConsumerState| {
-            let standing = self.consumers.get(&state.consumer)?.standing(with_holds);
-            (!state.gets || standing.renews).then_some((state.consumer, standing))
+    pub(super) fn sync_states(&self, consumers: &[ConsumerState], with_holds: bool) -> SyncStates {
+        let sync_state = |state: &ConsumerState| {
+            let sync_state = self.consumers.get(&state.consumer)?.sync_state(with_holds);
+            (!state.gets || sync_state.renews).then_some((state.consumer, sync_state))
         };
-        consumers.iter().filter_map(standing).collect()
+        consumers.iter().filter_map(sync_state).collect()
     }
 
     /// Removes the consumers that the leader refuses. Returns whether one of them lost messages.
@@ -488,9 +488,9 @@ impl State {
         lost
     }
 
-    /// Applies the leader's response to a sync. `places` is `None` if the leader is a released build. Returns false if
+    /// Applies the leader's response to a sync. `ranks` is `None` if the leader is a released build. Returns false if
     /// a new consumer is neither admitted nor refused, and must be reported again.
-    pub(super) fn synced(&mut self, report: &Report, places: Option<&Places>) -> bool {
+    pub(super) fn synced(&mut self, report: &SyncReport, ranks: Option<&Ranks>) -> bool {
         if self.attachment.to.is_some() && self.attachment.number == report.attachment {
             self.attachment.must_resync = false;
             self.progress.answered = self.progress.answered.max(report.number);
@@ -499,8 +499,8 @@ impl State {
         let mut all_decided = true;
         for number in &report.consumers {
             let Some(consumer) = self.consumers.get_mut(number) else { continue };
-            consumer.place = places.and_then(|places| places.get(number).copied()).or(consumer.place);
-            if consumer.joins() && places.is_some_and(|places| !places.contains_key(number)) {
+            consumer.rank = ranks.and_then(|ranks| ranks.get(number).copied()).or(consumer.rank);
+            if consumer.joins() && ranks.is_some_and(|ranks| !ranks.contains_key(number)) {
                 self.changed.insert(*number);
                 all_decided = false;
             } else {
@@ -571,7 +571,7 @@ impl State {
     }
 }
 
-pub(super) fn bytes_of(publishes: &[Waiting]) -> usize {
+pub(super) fn bytes_of(publishes: &[QueuedPublish]) -> usize {
     publishes.iter().map(|waiting| waiting.message.batch.len()).sum()
 }
 

@@ -14,11 +14,11 @@ use model::planted::{self, Bug};
 use model::stream::{Position, WantedId};
 use tokio::sync::oneshot;
 
-use super::recent::Recent;
-use super::shown::Length;
-use super::{Command, Handle, recent};
+use super::recent_appends::RecentAppends;
+use super::stats::Length;
+use super::{Command, ServedLog, recent_appends};
 use crate::base::Error;
-use crate::delivery::queue::answers::MAYBE_APPENDED;
+use crate::delivery::queue::responses::MAYBE_APPENDED;
 use crate::message::body_sizes;
 use crate::router::{Committed, Refused};
 use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
@@ -86,7 +86,7 @@ enum Taken {
     },
 }
 
-impl Handle {
+impl ServedLog {
     /// The limit of a queue that refuses messages beyond it.
     fn refuses_beyond(&self) -> Option<Length> {
         let rules = self.rules();
@@ -108,7 +108,7 @@ impl Handle {
 
     /// What the strings' log knows of the resent ones among its arrivals. It forgets the keys of old writes, and a
     /// second `SET` would undo a later one, or lose against its own first copy.
-    fn resent_strings(&self, arrivals: &VecDeque<Arrival>) -> Option<Arc<Recent>> {
+    fn resent_strings(&self, arrivals: &VecDeque<Arrival>) -> Option<Arc<RecentAppends>> {
         if self.queue.kind() != LogKind::RedisStrings || planted::is(Bug::ResendJudgedAnew) {
             return None;
         }
@@ -117,7 +117,7 @@ impl Handle {
         if resent.is_empty() {
             return None;
         }
-        self.local.raft().partition(|machine| Arc::new(Recent::of_keys(machine, &resent)))
+        self.local.raft().partition(|machine| Arc::new(RecentAppends::of_keys(machine, &resent)))
     }
 
     /// An entry names its writer's trim only where the stream's bound asks for it.
@@ -159,7 +159,7 @@ impl Handle {
     }
 
     /// Appends messages to the queue that is led here. `floors` has one for each message, or is empty.
-    pub(crate) fn publish_here(
+    pub(crate) fn publish(
         self: Arc<Self>,
         options: impl IntoIterator<Item = (PublishOptions, Option<WantedId>)>,
         floors: Vec<Option<i64>>,
@@ -174,7 +174,7 @@ impl Handle {
     }
 
     /// Appends dead letters of other queues. A source keeps those that are refused, and sends them again.
-    pub(crate) fn take_letters(
+    pub(crate) fn append_dead_letters(
         self: Arc<Self>,
         letters: &[DeadLetter],
         batches: Vec<Bytes>,
@@ -196,7 +196,7 @@ impl Handle {
             let outcomes = committed(&self, taken).await;
             // The count waits for a turn with these messages, so the publisher's next command sees the limit kept.
             if Length::max_of(&self.rules()).is_some() {
-                self.of_queue.ask(Command::Recount).await;
+                self.queue_loop.ask(Command::Recount).await;
             }
             outcomes
         })
@@ -204,13 +204,13 @@ impl Handle {
 
     /// Appends in rounds: what surely fits, then what fits once consumers have had their turn.
     async fn append_within(self: Arc<Self>, mut arrivals: VecDeque<Arrival>, max: Length) -> Vec<Appended> {
-        let _alone = self.of_queue.admitting.lock().await;
+        let _alone = self.queue_loop.admitting.lock().await;
         let count = arrivals.len();
         let mut outcomes = Vec::with_capacity(count);
         while !arrivals.is_empty()
             && !outcomes.contains(&Err(Unpublished::NotHere))
             && !outcomes.contains(&Err(MAYBE_APPENDED))
-            && let Some(length) = self.of_queue.length().await
+            && let Some(length) = self.queue_loop.length().await
         {
             let taken = self.queue_some(&mut arrivals, Some(Room { length, max, is_upper_bound: false }));
             outcomes.extend(committed(&self, taken).await);
@@ -225,13 +225,13 @@ impl Handle {
         let now = self.context.clock.now();
         let of_strings = self.resent_strings(arrivals);
         let is_strings = of_strings.is_some();
-        let appended = of_strings.unwrap_or_else(|| self.of_queue.recent());
+        let appended = of_strings.unwrap_or_else(|| self.queue_loop.recent());
         let is_crowded = self.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
         let mut outcomes = Vec::with_capacity(arrivals.len());
         let mut failed: Option<Unpublished> = None;
         // With a wrong clock, the first copy of a resent record may be among those that looked too old to read.
         if appended.is_partial() && arrivals.iter().any(|arrival| arrival.id.is_some()) {
-            self.of_queue.read_tail();
+            self.queue_loop.read_tail();
             failed = Some(Unpublished::NotHere);
         }
         let has_own_ids = self.context.image.borrow().allows(&self.queue, LogOperation::GovernTopic);
@@ -287,9 +287,9 @@ impl Handle {
 
         let bytes = batch.len();
         let surplus = note.surplus;
-        let marked = recent::is_marked(&batch);
+        let marked = recent_appends::is_marked(&batch);
         let note = (note != MessageMeta::default()).then_some(note);
-        match self.context.log().enqueue(&self.local, vec![batch], note) {
+        match self.context.node_logs().enqueue(&self.local, vec![batch], note) {
             Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
             Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
             Err(Error::Unavailable(why)) => Err(Unpublished::Failed(why)),
@@ -299,11 +299,11 @@ impl Handle {
 }
 
 /// Waits for the outcome of each message.
-async fn committed(handle: &Handle, all: Vec<Result<Taken, Unpublished>>) -> Vec<Appended> {
-    join_all(all.into_iter().map(|taken| outcome(handle, taken))).await
+async fn committed(log: &ServedLog, all: Vec<Result<Taken, Unpublished>>) -> Vec<Appended> {
+    join_all(all.into_iter().map(|taken| outcome(log, taken))).await
 }
 
-async fn outcome(handle: &Handle, taken: Result<Taken, Unpublished>) -> Appended {
+async fn outcome(log: &ServedLog, taken: Result<Taken, Unpublished>) -> Appended {
     let (outcome, bytes, surplus, marked) = match taken? {
         Taken::Known(position) => return Ok(position),
         Taken::Queued { outcome, bytes, surplus, marked } => (outcome, bytes, surplus, marked),
@@ -324,8 +324,8 @@ async fn outcome(handle: &Handle, taken: Result<Taken, Unpublished>) -> Appended
     }
 
     if is_new {
-        handle.local.traffic().produced_bytes.inc_by(bytes as u64);
-        handle.local.traffic().produced_records.inc();
+        log.local.traffic().produced_bytes.inc_by(bytes as u64);
+        log.local.traffic().produced_records.inc();
     }
     Ok(id.map(|id| Position { offset, id }))
 }

@@ -6,11 +6,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::deliveries::Phase;
-use super::length::Question;
+use super::length::LengthRequest;
 use super::pending::Change;
-use super::{Command, Leader, Now, ReplySender, Synced, push};
-use crate::delivery::queue::answers::NotAdmitted;
+use super::{Command, ConsumerSync, Leader, Now, ReplySender, push};
 use crate::delivery::queue::handle::COMMANDS_MAX;
+use crate::delivery::queue::responses::NotAdmitted;
 use crate::rpc::queues::{Response, Settled};
 
 impl Leader {
@@ -43,7 +43,7 @@ impl Leader {
         }
 
         let now = self.now();
-        let handle = self.handle.clone();
+        let log = self.log.clone();
         let deadline = self.deadline(now);
         let is_own =
             matches!(command, Command::Length(_) | Command::Missing(_) | Command::Recount(_) | Command::ReadTail);
@@ -55,20 +55,20 @@ impl Leader {
             if self.holds_back() {
                 return command.refuse();
             }
-            self.keep_rules(now, false);
+            self.deliver_and_enforce(now, false);
         }
 
         match command {
             Command::SyncConsumers { synced, admitted, responder } => {
                 let response = self.sync_consumers(&synced, deadline);
-                let _gone = admitted.send(self.deliveries.places(&synced));
+                let _gone = admitted.send(self.deliveries.ranks(&synced));
                 self.answer_consumers(responder, response);
             }
             Command::Settle { from, settled, responder } => self.settle(from, &settled, now, responder),
             Command::Get { .. } if self.look_ahead(now) => self.background.get = Some(command),
             Command::Get { from, attachment, consumer, awaited, responder } => {
                 let deliveries = &mut self.deliveries;
-                let got = handle.stable_cursor(|cursor, last_stable| {
+                let got = log.stable_cursor(|cursor, last_stable| {
                     let got = deliveries.get(cursor, from, attachment, consumer, now, deadline)?;
                     let ready = || deliveries.ready_below(cursor, last_stable, now.wall);
                     Some((got.map(|outgoing| (push::item(&outgoing, 0), ready())), awaited.unwrap_or(last_stable)))
@@ -88,31 +88,31 @@ impl Leader {
                 }
             }
             Command::Purge(responder) => self.pending.change(Change::Purge, responder),
-            Command::Count(responder) | Command::Recount(responder) => self.ask(Question::Count(responder)),
-            Command::Renew(responder) => self.ask(Question::Renew(responder)),
-            Command::Length(responder) => self.ask(Question::Length(responder)),
+            Command::Count(responder) | Command::Recount(responder) => self.ask(LengthRequest::Count(responder)),
+            Command::Renew(responder) => self.ask(LengthRequest::Renew(responder)),
+            Command::Length(responder) => self.ask(LengthRequest::Length(responder)),
             Command::Peek { from, count, responder } => {
-                let peeked = handle.stable_cursor(|cursor, end| self.deliveries.peek(cursor, from..end, count, now));
+                let peeked = log.stable_cursor(|cursor, end| self.deliveries.peek(cursor, from..end, count, now));
                 let _gone = responder.send(peeked.map_or(Response::NotHere, Response::Peeked));
             }
             Command::View { from, count, responder } => {
-                handle.stable_cursor(|cursor, end| {
+                log.stable_cursor(|cursor, end| {
                     drop(responder.send(self.deliveries.view(cursor, from..end, count, now)))
                 });
             }
             Command::Seek { to, responder } => {
-                let to = handle.stable_cursor(|_, last_stable| to.min(last_stable)).unwrap_or(to);
+                let to = log.stable_cursor(|_, last_stable| to.min(last_stable)).unwrap_or(to);
                 self.pending.change(Change::Seek(to), responder);
             }
         }
     }
 
-    fn ask(&mut self, question: Question) {
-        let end = self.handle.cursor(|cursor| cursor.state().next).unwrap_or_default();
-        self.counting.questions.push((end, question));
+    fn ask(&mut self, question: LengthRequest) {
+        let end = self.log.cursor(|cursor| cursor.state().next).unwrap_or_default();
+        self.counting.requests.push((end, question));
     }
 
-    fn sync_consumers(&mut self, synced: &Synced, deadline: i64) -> Response {
+    fn sync_consumers(&mut self, synced: &ConsumerSync, deadline: i64) -> Response {
         let from = synced.from;
         let phase = if self.discovery.awaits_other_than(from) {
             Phase::Discovering
@@ -122,8 +122,8 @@ impl Leader {
             Phase::LastReport
         };
 
-        let outcome = self.handle.cursor(|cursor| self.deliveries.sync_consumers(cursor, synced, phase, deadline));
-        self.deliveries.set_boot(from, self.handle.context.router.hears(from));
+        let outcome = self.log.cursor(|cursor| self.deliveries.sync_consumers(cursor, synced, phase, deadline));
+        self.deliveries.set_boot(from, self.log.context.router.hears(from));
         let Some(Ok(refused)) = outcome else { return Response::NotHere };
 
         if synced.all {
@@ -135,8 +135,8 @@ impl Leader {
     fn settle(&mut self, from: NodeId, settled: &[Settled], now: Now, responder: ReplySender) {
         let deliveries = &mut self.deliveries;
         let pending = &mut self.pending;
-        let handle = &self.handle;
-        handle.cursor(|cursor| {
+        let log = &self.log;
+        log.cursor(|cursor| {
             for one in settled {
                 if let Some(verdict) = deliveries.settle(cursor, from, one, now) {
                     pending.settle(one.offset, verdict);

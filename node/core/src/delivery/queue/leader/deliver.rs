@@ -14,7 +14,7 @@ const WARNING_PAUSE: Duration = Duration::from_secs(600);
 impl Leader {
     /// Returns whether consumers have taken all that they can, so that the ready messages are those that wait.
     /// With `commands_first`, new messages wait for the commands that are queued.
-    pub(super) fn keep_rules(&mut self, now: Now, commands_first: bool) -> bool {
+    pub(super) fn deliver_and_enforce(&mut self, now: Now, commands_first: bool) -> bool {
         // Held messages neither expire nor count towards the length, so they must be known first.
         if self.holds_back() {
             return false;
@@ -22,23 +22,23 @@ impl Leader {
         self.take_back_overdue(now);
         self.watch_held();
 
-        let handle = self.handle.clone();
+        let log = self.log.clone();
         let deadline = self.deadline(now);
-        let is_offered = handle.local.raft().partition(|machine| {
+        let is_offered = log.local.raft().partition(|machine| {
             let Some(cursor) = machine.cursor(CURSOR) else { return false };
             self.check_offsets(machine, cursor);
 
             // An acknowledgement or a cancel that was sent before a publish counts for that message, even if the
             // commit overtakes this loop. No message is applied while the cursor is locked, so the check misses none.
             let end = cursor.state().next;
-            if commands_first && end > self.seen_end && handle.of_queue.has_commands() {
+            if commands_first && end > self.seen_end && log.queue_loop.has_commands() {
                 return false;
             }
             self.seen_end = end;
 
             // A message that came after the turn began would not look expired by the turn's time.
             let now = self.now();
-            let is_offered = !self.gives_back() && self.deliveries.deliver(cursor, now, deadline);
+            let is_offered = !self.is_requeuing() && self.deliveries.deliver(cursor, now, deadline);
             let has_expired = self.expire(cursor, now);
             // A full cursor takes no more dead messages for now.
             if is_offered && has_expired && self.deferred.is_empty() {
@@ -57,9 +57,9 @@ impl Leader {
         let deadline = self.deadline(now);
         self.deliveries.renew(deadline);
 
-        let router = &self.handle.context.router;
+        let router = &self.log.context.router;
         // In a disk alarm, an acknowledgement may wait behind a blocked publish.
-        let is_slow = router.tick().is_some() || !self.handle.context.disk_alarms().is_empty();
+        let is_slow = router.tick().is_some() || !self.log.context.disk_alarms().is_empty();
         for (offset, counted) in self.deliveries.overdue(now, TURN_MAX, |node| !is_slow && router.is_alive(node)) {
             self.pending.settle(offset, Verdict::Release { counted, delay_ms: None });
         }
@@ -76,7 +76,7 @@ impl Leader {
     /// Frees messages whose settlement is committed, one range for each. Those that are still live are delivered again.
     pub(super) fn applied(&mut self, ranges: Vec<(i64, i64)>) {
         let dispatch = self.deliveries.dispatch();
-        self.handle.cursor(|cursor| {
+        self.log.cursor(|cursor| {
             for (from, to) in ranges {
                 if cursor.is_live(from) {
                     dispatch.applied([(from, to)]);
@@ -91,13 +91,13 @@ impl Leader {
     /// the queue reaches `QUEUE_HELD_MAX`.
     fn watch_held(&mut self) {
         let held = self.deliveries.dispatch().in_flight();
-        if self.handle.context.image().has_level3() {
+        if self.log.context.image().has_level3() {
             self.deliveries.dispatch().allow_beyond_share();
         }
         if held >= QUEUE_HELD_MAX && self.timers.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
             self.timers.warned = Some(Instant::now());
             tracing::warn!(
-                queue = self.handle.queue.name,
+                queue = self.log.queue.name,
                 unacknowledged = held,
                 "the queue has too many unacknowledged messages; delivery is paused for consumers that have \
                  {CONSUMER_HELD_SHARE} or more, until they acknowledge some"
@@ -126,8 +126,8 @@ impl Leader {
 
     /// Whether an undelayed requeue awaits its commit.
     /// Delivery pauses meanwhile, so that later messages do not overtake it.
-    fn gives_back(&self) -> bool {
-        let waits = self.handle.rules().retry.is_some();
+    fn is_requeuing(&self) -> bool {
+        let waits = self.log.rules().retry.is_some();
         self.is_settling(|verdict| match verdict {
             Verdict::Release { delay_ms, .. } => delay_ms.map_or(!waits, |delay| delay <= 0),
             _ => false,

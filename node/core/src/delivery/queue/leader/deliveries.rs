@@ -2,7 +2,7 @@
 //! messages to consumers and judges their settlements. Pure: the caller passes time and cursor.
 //! Bounded: deliveries by credit, unsent ones by `OUTBOX_MAX`.
 mod consumers;
-mod line;
+mod eligibility;
 mod liveness;
 mod pushes;
 
@@ -13,12 +13,12 @@ use model::controller::topology::Arguments;
 use model::cursor::ackset::{AckSet, ConsumerId, Delivery, Dispatch, OffsetSet, Verdict};
 use model::planted::{self, Bug};
 
-use self::line::Line;
+use self::eligibility::Eligibility;
 use super::Now;
-use super::shown::Shown;
-use super::strays::Strays;
+use super::silent_nodes::SilentNodes;
+use super::stats::LeaderStats;
 use crate::base::Pace;
-use crate::delivery::queue::standing::Place;
+use crate::delivery::queue::sync_state::Rank;
 use crate::rpc::channels::ConsumerKey;
 use crate::rpc::queues::{Attachment, Settled};
 
@@ -46,7 +46,7 @@ struct Consumer {
     exclusive: bool,
     pace: Option<Pace>,
     gets: bool,
-    place: Place,
+    rank: Rank,
 }
 
 impl Consumer {
@@ -110,12 +110,12 @@ pub(super) struct Deliveries {
     /// Delivered by this leader.
     seen: OffsetSet,
     sent: Sent,
-    strays: Strays,
+    silent_nodes: SilentNodes,
     /// An earlier leader may have delivered offsets below this.
     old_below: i64,
     /// Offsets below this were settled once, and count as redelivered after a seek.
     settled_below: i64,
-    line: Line,
+    eligibility: Eligibility,
     /// Priorities, consumers' rate limits or consumers that are passed over require delivery by level.
     mixed: bool,
     /// The queue's rate limit.
@@ -136,18 +136,18 @@ impl Deliveries {
             consuming: 0,
             seen: OffsetSet::default(),
             sent: Sent::default(),
-            strays: Strays::default(),
+            silent_nodes: SilentNodes::default(),
             old_below,
             settled_below: 0,
-            line: Line::new(rules),
+            eligibility: Eligibility::new(rules),
             mixed: false,
             pace: rules.max_rate.map(Pace::new),
         }
     }
 
     /// Applies changed rules.
-    pub(super) fn follow(&mut self, rules: &Arguments) {
-        self.line.times_out = rules.consumer_timeout_ms.is_some();
+    pub(super) fn set_rules(&mut self, rules: &Arguments) {
+        self.eligibility.times_out = rules.consumer_timeout_ms.is_some();
         match (self.pace, rules.max_rate) {
             (Some(pace), Some(rate)) if pace.is(rate) => {}
             (_, rate) => self.pace = rate.map(Pace::new),
@@ -187,9 +187,9 @@ impl Deliveries {
     }
 
     /// The statistics of deliveries. `timeout_ms` is the consumer timeout, which turns a deadline into a start time.
-    pub(super) fn shown(&self, timeout_ms: i64) -> Shown {
-        let active = self.line.active.and_then(|id| self.consumers.get(&id));
-        Shown {
+    pub(super) fn stats(&self, timeout_ms: i64) -> LeaderStats {
+        let active = self.eligibility.active.and_then(|id| self.consumers.get(&id));
+        LeaderStats {
             taken: self.dispatch.taken_count(),
             unacked: self.dispatch.in_flight() as u64,
             consumers: self.consuming,
@@ -241,7 +241,7 @@ impl Deliveries {
         let hands_over = self.hands_over();
         for level in levels.into_iter().rev() {
             for (id, consumer) in &self.consumers {
-                let turn = consumer.priority == level && !hands_over && self.line.serves(*id);
+                let turn = consumer.priority == level && !hands_over && self.eligibility.serves(*id);
                 let more = consumer.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
                 let credit = consumer.credit.min(self.dispatch.count_of(*id).saturating_add(more));
                 self.dispatch.set_credit(*id, if turn && !consumer.gets { credit } else { 0 });
@@ -286,7 +286,7 @@ impl Deliveries {
         }
         self.sent.all += 1;
         self.sent.again += u64::from(redelivered);
-        self.strays.delivered(offset);
+        self.silent_nodes.delivered(offset);
         Outgoing { consumer: number, offset, failures: if forgets { 0 } else { failures }, redelivered }
     }
 
@@ -313,7 +313,7 @@ impl Deliveries {
                 exclusive: false,
                 pace: None,
                 gets: true,
-                place: 0,
+                rank: 0,
             })
         });
         if let Some(offset) = self.dispatch.held(id).first().copied() {
@@ -332,7 +332,7 @@ impl Deliveries {
         let Settled { consumer, offset, failures, verdict } = *settled;
         let sender = self.id(from, consumer);
         let holder = self.dispatch.holder(offset);
-        if sender.is_some_and(|sender| self.line.keep_late(sender, |late| _ = late.remove(&offset))) {
+        if sender.is_some_and(|sender| self.eligibility.update_late(sender, |late| _ = late.remove(&offset))) {
             self.recount();
         }
         if !cursor.is_live(offset) {

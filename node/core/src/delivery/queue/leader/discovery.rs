@@ -11,7 +11,7 @@ use model::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::delivery::context::DeliveryContext;
-use crate::delivery::queue::answers::GatewayState;
+use crate::delivery::queue::responses::GatewayState;
 use crate::router::{Liveness, Router};
 
 /// How long gateways have to claim their consumers' messages.

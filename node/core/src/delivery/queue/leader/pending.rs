@@ -13,7 +13,7 @@ use raft::ProposeError;
 use storage::codec;
 
 use super::{CURSOR, ReplySender};
-use crate::delivery::served_log as handle;
+use crate::delivery::served_log;
 use crate::peer::clock::TimeOfDay;
 use crate::rpc::queues::Response;
 
@@ -308,7 +308,7 @@ pub(super) async fn commit(
     raft: raft::Group,
     payload: Payload,
 ) -> Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted> {
-    match handle::commit(&raft, payload).await? {
+    match served_log::commit(&raft, payload).await? {
         MachineReply::Cursors(replies) => Ok(replies),
         reply => Err(NotCommitted::DeadEntry(reply)),
     }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use model::NodeId;
 use tokio::time::sleep;
 
-use super::Handle;
+use super::ServedLog;
 use super::deliveries::{Outgoing, Push};
-use crate::delivery::queue::answers::GatewayState;
+use crate::delivery::queue::responses::GatewayState;
 use crate::rpc::queues::{Attachment, Item, Request, Response};
 
 /// Bytes of one push, unless one message has more.
@@ -18,7 +18,7 @@ const PUSH_BYTES: usize = 1 << 20;
 /// The time that a gateway gets to replace a stale attachment.
 const REATTACH: Duration = Duration::from_millis(500);
 /// The pause after a failure.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A push that is ready to be sent.
 pub(super) struct Sent {
@@ -55,15 +55,15 @@ pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
 }
 
 /// Reads the records of a push, and sends it.
-pub(super) async fn run(handle: Arc<Handle>, push: Push) -> Pushed {
+pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     let Push { to, attachment, number, items } = push;
     let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();
     offsets.sort_unstable();
-    let found = match handle.context.records().records(&handle.local, &offsets, PUSH_BYTES).await {
+    let found = match log.context.records().records(&log.local, &offsets, PUSH_BYTES).await {
         Ok(found) => found,
         Err(error) => {
-            tracing::debug!(group = handle.local.group().0, %error, "failed to read messages for delivery; retrying");
-            sleep(AGAIN).await;
+            tracing::debug!(group = log.local.group().0, %error, "failed to read messages for delivery; retrying");
+            sleep(RETRY_DELAY).await;
             return Pushed { to, attachment, missing: Vec::new(), left: items, outcome: Outcome::Taken };
         }
     };
@@ -82,26 +82,24 @@ pub(super) async fn run(handle: Arc<Handle>, push: Push) -> Pushed {
             left.push(outgoing);
         }
     }
-    handle.local.traffic().note_fetched(&parts, sent.len());
+    log.local.traffic().note_fetched(&parts, sent.len());
     let missing = found.missing;
     let request = Request::Deliver { attachment, push: number, items: sent };
-    again(handle, Sent { to, request, parts, missing, left }).await
+    again(log, Sent { to, request, parts, missing, left }).await
 }
 
 /// Makes one attempt to send a prepared push.
-pub(super) async fn again(handle: Arc<Handle>, sent: Sent) -> Pushed {
+pub(super) async fn again(log: Arc<ServedLog>, sent: Sent) -> Pushed {
     let Request::Deliver { attachment, .. } = sent.request else { unreachable!("a push delivers") };
     let to = sent.to;
-    let answer = handle.context.send_request(to, handle.local.group(), sent.request.clone(), sent.parts.clone()).await;
+    let answer = log.context.send_request(to, log.local.group(), sent.request.clone(), sent.parts.clone()).await;
     let outcome = match answer {
         Ok((Response::Done, _)) => Outcome::Taken,
         // A gateway that is not idle attaches again soon and may bring settlements, so it keeps its messages until it
         // does or dies.
-        Ok(_) if handle.context.ask_gateway(to, handle.local.group()).await == Some(GatewayState::Idle) => {
-            Outcome::Stale
-        }
+        Ok(_) if log.context.ask_gateway(to, log.local.group()).await == Some(GatewayState::Idle) => Outcome::Stale,
         answer => {
-            sleep(if answer.is_ok() { REATTACH } else { AGAIN }).await;
+            sleep(if answer.is_ok() { REATTACH } else { RETRY_DELAY }).await;
             let outcome = Outcome::Lost(Box::new(sent));
             return Pushed { to, attachment, missing: Vec::new(), left: Vec::new(), outcome };
         }

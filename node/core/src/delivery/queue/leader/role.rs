@@ -12,13 +12,13 @@ use super::deliveries::Deliveries;
 use super::discovery::ConsumerDiscovery;
 use super::length::Counting;
 use super::pending::PendingCommit;
-use super::{AGAIN, Background, Handle, Leader, LeadershipHooks, cursor_config, recent};
+use super::{Background, Leader, LeadershipHooks, RETRY_DELAY, ServedLog, cursor_config, recent_appends};
 
 impl Leader {
     /// Takes over once this node leads and knows all committed entries.
     /// Deliveries are kept while the term stays the same.
     pub(super) fn follow_role(&mut self) {
-        let raft = self.handle.local.raft();
+        let raft = self.log.local.raft();
         let leads = raft.knows_end();
         let term = raft.status_now().term;
         // Another leader may have renewed the queue, so a deletion mark must not be proposed in a later term.
@@ -33,9 +33,9 @@ impl Leader {
 
         self.leads = leads;
         if !leads {
-            self.handle.open.store(false, Ordering::Release);
+            self.log.open.store(false, Ordering::Release);
             self.pending.dismiss();
-            self.counting.questions.clear();
+            self.counting.requests.clear();
             self.forget_keys();
             self.background.checked.rewind(0);
         } else if !self.is_open()
@@ -43,13 +43,13 @@ impl Leader {
             && self.in_flight.is_none()
             && self.pending.is_empty()
         {
-            self.usage.ending |= self.handle.cursor(|cursor| cursor_config::is_marked(cursor.config())) == Some(true);
+            self.usage.ending |= self.log.cursor(|cursor| cursor_config::is_marked(cursor.config())) == Some(true);
             match self.missing_config() {
                 None if self.usage.ending => self.start_deletion(),
                 None => {
                     self.discovery.prolong();
-                    self.handle.open.store(true, Ordering::Release);
-                    self.handle.needs_maintenance.notify_one();
+                    self.log.open.store(true, Ordering::Release);
+                    self.log.needs_maintenance.notify_one();
                 }
                 Some(config) => self.pending.open(config),
             }
@@ -57,15 +57,15 @@ impl Leader {
     }
 
     fn take_over(&mut self) {
-        let rules = self.handle.rules();
-        let old_below = self.handle.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
+        let rules = self.log.rules();
+        let old_below = self.log.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
         self.deliveries = Deliveries::new(old_below, &rules);
         self.deliveries.dispatch().end_at(0);
-        if self.handle.queue.spec.ordered_by().is_some() {
+        if self.log.queue.spec.ordered_by().is_some() {
             self.deliveries.dispatch().order_by_key();
         }
         self.usage.had_consumers =
-            self.handle.cursor(|cursor| cursor_config::had_consumers(&rules, cursor.config())) == Some(true);
+            self.log.cursor(|cursor| cursor_config::had_consumers(&rules, cursor.config())) == Some(true);
 
         let now = Instant::now();
         self.timers.gateways_checked = now;
@@ -73,14 +73,14 @@ impl Leader {
         self.timers.used = now;
 
         let hooks = self.services.hooks.clone();
-        let handle = self.handle.clone();
+        let log = self.log.clone();
         self.background.recent = Some(Box::pin(async move {
-            begin_stream(&*hooks, &handle).await;
-            recent::read(handle.context.clone(), handle.local.clone()).await
+            begin_stream(&*hooks, &log).await;
+            recent_appends::read(log.context.clone(), log.local.clone()).await
         }));
         // The first leader opens the cursor, so a queue without one has had no consumers.
-        self.discovery = if self.handle.cursor(|_| ()).is_some() && !self.handle.queue.is_stream() {
-            ConsumerDiscovery::start(&self.handle.context, self.handle.local.group())
+        self.discovery = if self.log.cursor(|_| ()).is_some() && !self.log.queue.is_stream() {
+            ConsumerDiscovery::start(&self.log.context, self.log.local.group())
         } else {
             ConsumerDiscovery::over()
         };
@@ -88,18 +88,18 @@ impl Leader {
 
     /// Reads the part of the tail that the takeover has left out.
     pub(super) fn read_tail(&mut self) {
-        let known = self.handle.of_queue.recent();
+        let known = self.log.queue_loop.recent();
         if known.is_partial() && self.background.recent.is_none() {
             let rest =
-                Arc::unwrap_or_clone(known).read_back(self.handle.context.clone(), self.handle.local.clone(), i64::MIN);
+                Arc::unwrap_or_clone(known).read_back(self.log.context.clone(), self.log.local.clone(), i64::MIN);
             self.background.recent = Some(Box::pin(rest));
         }
     }
 
     pub(super) fn wanted_config(&self) -> Config {
-        let queue = &self.handle.queue;
+        let queue = &self.log.queue;
         // Only the next leader of an auto-delete queue has to know of earlier consumers.
-        let config = cursor_config::of(&self.handle.rules(), queue.spec.auto_delete && self.usage.had_consumers);
+        let config = cursor_config::of(&self.log.rules(), queue.spec.auto_delete && self.usage.had_consumers);
         let config = Config { priority: queue.spec.priority_default(), ..config };
 
         // In a topic that outlives the queue, the mark would also delete the next queue of that topic.
@@ -108,18 +108,18 @@ impl Leader {
 
     /// The config that the cursor needs; `None` if it has that config already, and for a stream.
     pub(super) fn missing_config(&self) -> Option<Config> {
-        if self.handle.queue.is_stream() {
+        if self.log.queue.is_stream() {
             return None;
         }
 
         let config = self.wanted_config();
-        let is_stored = self.handle.cursor(|cursor| *cursor.config() == config) == Some(true);
+        let is_stored = self.log.cursor(|cursor| *cursor.config() == config) == Some(true);
         if is_stored { None } else { Some(config) }
     }
 
     /// Closes the queue, refuses all waiting callers and drops the work in flight.
     pub(super) fn step_down(&mut self) {
-        self.handle.open.store(false, Ordering::Release);
+        self.log.open.store(false, Ordering::Release);
         self.services.hooks.reset_caches();
         std::mem::take(&mut self.pending).dismiss();
         if let Some(in_flight) = self.in_flight.take() {
@@ -140,13 +140,13 @@ impl Leader {
 }
 
 /// The first leader of a stream with its own topic makes the log give ids by time, and obey the stream's rules.
-async fn begin_stream(hooks: &dyn LeadershipHooks, handle: &Handle) {
-    while hooks.give_rules().await.is_err() {
-        sleep(AGAIN).await;
+async fn begin_stream(hooks: &dyn LeadershipHooks, log: &ServedLog) {
+    while hooks.commit_rules().await.is_err() {
+        sleep(RETRY_DELAY).await;
     }
-    let has_begun = || handle.local.raft().partition(|machine| machine.stream().has_head()) == Some(true);
-    let has_own_ids = handle.context.image().allows(&handle.queue, LogOperation::GovernTopic);
-    while has_own_ids && !has_begun() && handle.proposals.run(Command::Begin).await.is_err() {
-        sleep(AGAIN).await;
+    let has_begun = || log.local.raft().partition(|machine| machine.stream().has_head()) == Some(true);
+    let has_own_ids = log.context.image().allows(&log.queue, LogOperation::GovernTopic);
+    while has_own_ids && !has_begun() && log.proposals.run(Command::Begin).await.is_err() {
+        sleep(RETRY_DELAY).await;
     }
 }

@@ -6,13 +6,13 @@ use model::machine::At;
 
 use super::deliveries::{Deliveries, Outgoing, Phase};
 use super::*;
-use crate::delivery::queue::answers::NotAdmitted;
-use crate::delivery::queue::standing::{Place, Standing, Standings};
+use crate::delivery::queue::responses::NotAdmitted;
+use crate::delivery::queue::sync_state::{Rank, SyncState, SyncStates};
 use crate::rpc::queues::{Attachment, ConsumerState, Hold, Settled};
 
 const HERE: NodeId = NodeId(1);
 const THERE: NodeId = NodeId(2);
-const AGAIN: Verdict = Verdict::Release { counted: true, delay_ms: None };
+const RETRY_DELAY: Verdict = Verdict::Release { counted: true, delay_ms: None };
 
 pub(super) fn published(next: i64) -> AckSet {
     let mut cursor = AckSet::default();
@@ -48,9 +48,16 @@ fn sync_consumers(
     refused.ok().map(|refused| refused.len())
 }
 
-fn synced(from: NodeId, number: u64, who: &[ConsumerState]) -> Synced {
+fn synced(from: NodeId, number: u64, who: &[ConsumerState]) -> ConsumerSync {
     let attachment = attachment(number);
-    Synced { from, attachment, all: true, consumers: who.to_vec(), gone: Vec::new(), standings: Standings::new() }
+    ConsumerSync {
+        from,
+        attachment,
+        all: true,
+        consumers: who.to_vec(),
+        gone: Vec::new(),
+        sync_states: SyncStates::new(),
+    }
 }
 
 /// Syncs the one consumer of a gateway, and returns its place if it is admitted.
@@ -59,12 +66,12 @@ fn report(
     cursor: &AckSet,
     from: NodeId,
     who: ConsumerState,
-    standing: Standing,
+    sync_state: SyncState,
     phase: Phase,
-) -> Option<Place> {
-    let synced = Synced { standings: [(who.consumer, standing)].into(), ..synced(from, 1, &[who]) };
+) -> Option<Rank> {
+    let synced = ConsumerSync { sync_states: [(who.consumer, sync_state)].into(), ..synced(from, 1, &[who]) };
     assert!(deliveries.sync_consumers(cursor, &synced, phase, 1_000).is_ok());
-    deliveries.places(&synced).into_values().next()
+    deliveries.ranks(&synced).into_values().next()
 }
 
 /// Delivers, and returns the node, consumer, offset and redelivered flag of each pushed message.
@@ -108,7 +115,7 @@ fn consumers_of_all_gateways_take_turns_and_give_back_when_they_go() {
         [(1, 1, 1, true), (1, 1, 3, true), (1, 1, 4, false), (1, 1, 5, false)],
         "in their old places, and flagged"
     );
-    assert_eq!(deliveries.shown(0).unacked, 6);
+    assert_eq!(deliveries.stats(0).unacked, 6);
 }
 
 #[test]
@@ -122,7 +129,7 @@ fn a_gateway_that_comes_anew_keeps_what_it_says_it_holds() {
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 1, &[]), None, "that attachment is over");
     assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, true), (2, 1, 2, true)]);
     let other_start = Attachment { session: 8, number: 1 };
-    let restarted = Synced { attachment: other_start, ..synced(THERE, 1, &[consumer(5, 9)]) };
+    let restarted = ConsumerSync { attachment: other_start, ..synced(THERE, 1, &[consumer(5, 9)]) };
     deliveries.sync_consumers(&cursor, &restarted, Phase::Settled, 1_000).ok();
     assert_eq!(leaves(&mut deliveries, &cursor).len(), 4, "messages of an earlier process are given back");
 }
@@ -142,12 +149,12 @@ fn a_new_leader_takes_claims_and_flags_what_is_old() {
 fn a_stale_claim_does_not_hold_a_message_that_was_already_released() {
     let mut cursor = published(1);
     let ranges = Ranges::of([(0, 1)]);
-    apply(&mut cursor, Command::Settle(vec![Settlement { verdict: AGAIN, ranges }]));
+    apply(&mut cursor, Command::Settle(vec![Settlement { verdict: RETRY_DELAY, ranges }]));
     let mut deliveries = Deliveries::new(1, &Arguments::default());
     let holding = ConsumerState { holds: vec![hold(0, 0)], ..consumer(1, 1) };
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[holding]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)], "the leader before has committed that it failed");
-    assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, AGAIN)), "and is told so again");
+    assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, RETRY_DELAY)), "and is told so again");
     assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 1, Verdict::Accept)));
 }
 
@@ -157,11 +164,11 @@ fn a_failure_that_is_reported_twice_is_counted_once() {
     let mut deliveries = Deliveries::new(0, &Arguments::default());
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, false)]);
-    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, AGAIN)));
+    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, RETRY_DELAY)));
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)]);
-    assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, AGAIN)));
+    assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, RETRY_DELAY)));
     assert_eq!(cursor.exception(0).failures, 1);
-    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 1, AGAIN)));
+    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 1, RETRY_DELAY)));
     assert_eq!(cursor.exception(0).failures, 2);
 }
 
@@ -173,9 +180,9 @@ fn an_accept_counts_even_if_another_consumer_holds_the_message() {
     leaves(&mut deliveries, &cursor);
     assert!(!settle(&mut deliveries, &mut cursor, THERE, settled(9, 0, 0, Verdict::Reject(Reason::Rejected))));
     assert!(settle(&mut deliveries, &mut cursor, THERE, settled(9, 0, 0, Verdict::Accept)));
-    assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, AGAIN)), "too late");
+    assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, RETRY_DELAY)), "too late");
     assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 1, 0, Verdict::Accept)));
-    assert_eq!((cursor.state().floor, deliveries.shown(0).unacked), (2, 0));
+    assert_eq!((cursor.state().floor, deliveries.stats(0).unacked), (2, 0));
 }
 
 #[test]
@@ -186,14 +193,14 @@ fn with_order_by_key_a_late_accept_counts_only_while_nobody_can_hold_the_message
     deliveries.dispatch().keys().unwrap().learn(Read { keys: vec![(0, Some(7)), (1, Some(7))], upto: 2 });
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 2)]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)]);
-    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, AGAIN)));
+    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, RETRY_DELAY)));
 
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)]);
     let late = settled(1, 0, 0, Verdict::Accept);
     assert!(!settle(&mut deliveries, &mut cursor, THERE, late), "another consumer works on it");
     assert!(!settle(&mut deliveries, &mut cursor, HERE, late), "the sender works on it again");
 
-    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 1, AGAIN)));
+    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 1, RETRY_DELAY)));
     assert!(settle(&mut deliveries, &mut cursor, HERE, late));
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 1, true)]);
 }
@@ -202,7 +209,7 @@ fn with_order_by_key_a_late_accept_counts_only_while_nobody_can_hold_the_message
 fn settlements_of_departed_consumers_count_while_the_message_is_not_held() {
     let mut cursor = published(2);
     let mut deliveries = Deliveries::new(2, &Arguments::default());
-    assert!(settle(&mut deliveries, &mut cursor, THERE, settled(3, 0, 0, AGAIN)));
+    assert!(settle(&mut deliveries, &mut cursor, THERE, settled(3, 0, 0, RETRY_DELAY)));
     assert!(settle(&mut deliveries, &mut cursor, THERE, settled(3, 1, 0, Verdict::Reject(Reason::Rejected))));
     assert_eq!((cursor.exception(0).failures, cursor.is_live(1)), (1, false));
 }
@@ -271,7 +278,7 @@ fn less_credit_takes_back_what_did_not_leave() {
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 4)]);
     deliveries.deliver(&cursor, Now::default(), 1_000);
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 0)]);
-    assert_eq!((leaves(&mut deliveries, &cursor), deliveries.shown(0).unacked), (Vec::new(), 0));
+    assert_eq!((leaves(&mut deliveries, &cursor), deliveries.stats(0).unacked), (Vec::new(), 0));
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
     assert_eq!(leaves(&mut deliveries, &cursor).len(), 1);
 }
@@ -290,7 +297,7 @@ fn a_message_taken_by_get_stays_with_its_consumer() {
     assert_eq!(get(&mut deliveries, 1, 4), Some(Some(0)), "the answer may have been lost");
     assert_eq!(get(&mut deliveries, 1, 5), Some(Some(1)));
     assert_eq!(get(&mut deliveries, 1, 6), Some(None));
-    assert_eq!(deliveries.shown(0).consumers, 0);
+    assert_eq!(deliveries.stats(0).consumers, 0);
     deliveries.gone(HERE, [4]);
     assert_eq!(get(&mut deliveries, 1, 6), Some(Some(0)));
 }
@@ -308,9 +315,12 @@ fn a_gateway_that_stays_dead_holds_nothing() {
     leaves(&mut deliveries, &cursor);
     check_in_vain(&mut deliveries, 3, true);
     deliveries.check_gateways(|_| Some(1), |_| false);
-    assert_eq!(deliveries.shown(0).unacked, 1);
+    assert_eq!(deliveries.stats(0).unacked, 1);
     check_in_vain(&mut deliveries, 4, true);
-    assert_eq!((deliveries.shown(0).unacked, deliveries.has_consumers(), deliveries.has_strays()), (0, false, false));
+    assert_eq!(
+        (deliveries.stats(0).unacked, deliveries.has_consumers(), deliveries.has_silent_nodes()),
+        (0, false, false)
+    );
 }
 
 #[test]
@@ -339,9 +349,9 @@ fn a_returning_gateway_learns_which_of_its_consumers_lost_messages() {
     let back = [holding(1, 0), holding(2, 1)];
     let refused = deliveries.sync_consumers(&cursor, &synced(THERE, 2, &back), Phase::Settled, 1_000).ok();
     assert_eq!(refused, Some(vec![(1, NotAdmitted::MessagesLost)]));
-    assert!(deliveries.has_strays(), "the answer may be lost");
+    assert!(deliveries.has_silent_nodes(), "the answer may be lost");
     assert_eq!(sync_consumers(&mut deliveries, &cursor, THERE, 3, &[holding(2, 1)]), Some(0));
-    assert_eq!((deliveries.has_strays(), deliveries.shown(0).unacked), (false, 2));
+    assert_eq!((deliveries.has_silent_nodes(), deliveries.stats(0).unacked), (false, 2));
 }
 
 #[test]
@@ -363,9 +373,9 @@ fn a_node_whose_process_is_another_one_has_lost_what_it_held() {
     deliveries.set_boot(THERE, Some(7));
     leaves(&mut deliveries, &cursor);
     deliveries.check_gateways(|_| Some(7), |_| false);
-    assert_eq!(deliveries.shown(0).unacked, 1);
+    assert_eq!(deliveries.stats(0).unacked, 1);
     deliveries.check_gateways(|_| Some(8), |_| false);
-    assert_eq!((deliveries.shown(0).unacked, deliveries.has_consumers()), (0, false));
+    assert_eq!((deliveries.stats(0).unacked, deliveries.has_consumers()), (0, false));
 }
 
 #[test]
@@ -420,7 +430,7 @@ fn a_message_that_expires_on_its_way_in_is_offered_once_to_consumers_that_wait()
     assert_eq!(deliveries.get(&cursor, HERE, attachment(1), 2, Now::default(), 1_000), Some(None));
     let delivered: usize = (0..10).map(|_| leaves(&mut deliveries, &cursor).len()).sum();
     assert_eq!(delivered, CREDIT as usize, "more than the outbox takes in one turn");
-    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, AGAIN)));
+    assert!(settle(&mut deliveries, &mut cursor, HERE, settled(1, 0, 0, RETRY_DELAY)));
     assert_eq!(leaves(&mut deliveries, &cursor), []);
     assert_eq!(deliveries.dispatch().expired(&cursor, 0, TURN_MAX), Ranges::of([(0, 1), (1_500, 2_000)]));
 }
@@ -443,9 +453,10 @@ fn single(queue_type: &str) -> Arguments {
 fn a_new_leader_keeps_the_line_and_admits_newcomers_only_once_it_knows_all_of_it() {
     let cursor = published(1);
     let mut deliveries = Deliveries::new(0, &single("quorum"));
-    let placed = |place| Standing { place: Some(place), ..Standing::default() };
-    let joining = Standing { joins: true, ..Standing::default() };
-    let mut report = |from, standing, phase| report(&mut deliveries, &cursor, from, consumer(1, 9), standing, phase);
+    let placed = |rank| SyncState { rank: Some(rank), ..SyncState::default() };
+    let joining = SyncState { joins: true, ..SyncState::default() };
+    let mut report =
+        |from, sync_state, phase| report(&mut deliveries, &cursor, from, consumer(1, 9), sync_state, phase);
     assert_eq!(report(NodeId(3), joining, Phase::Discovering), None);
     assert_eq!(report(HERE, placed(8), Phase::Discovering), Some(8));
     assert_eq!(report(THERE, placed(5), Phase::LastReport), Some(5));
@@ -478,17 +489,20 @@ fn a_consumer_past_its_timeout_gets_nothing_from_any_leader_until_it_has_answere
     sync_consumers(&mut first, &cursor, HERE, 1, &[consumer(1, 2)]);
     assert_eq!(leaves(&mut first, &cursor).len(), 2);
     assert_eq!(first.overdue(Now { steady: 1_000, wall: 0 }, 9, |_| true), [(0, true), (1, true)]);
-    apply(&mut cursor, Command::Settle(vec![Settlement { verdict: AGAIN, ranges: Ranges::of([(0, 2)]) }]));
+    apply(&mut cursor, Command::Settle(vec![Settlement { verdict: RETRY_DELAY, ranges: Ranges::of([(0, 2)]) }]));
     first.dispatch().applied([(0, 2)]);
 
     let mut next = Deliveries::new(4, &rules);
     let holding = ConsumerState { holds: vec![Hold { first: 0, end: 2, failures: 0 }], ..consumer(1, 2) };
-    report(&mut next, &cursor, HERE, holding, Standing::default(), Phase::LastReport);
+    report(&mut next, &cursor, HERE, holding, SyncState::default(), Phase::LastReport);
 
     for mut deliveries in [first, next] {
         for offset in [0, 1] {
             assert_eq!(leaves(&mut deliveries, &cursor), []);
-            assert!(!settle(&mut deliveries, &mut cursor, HERE, settled(1, offset, 0, AGAIN)), "it is counted already");
+            assert!(
+                !settle(&mut deliveries, &mut cursor, HERE, settled(1, offset, 0, RETRY_DELAY)),
+                "it is counted already"
+            );
         }
         assert_eq!(leaves(&mut deliveries, &cursor).len(), 2);
     }
@@ -503,7 +517,7 @@ fn the_timeout_of_a_consumer_whose_answers_are_delayed_starts_anew_when_the_dela
         &cursor,
         HERE,
         consumer(1, 1),
-        Standing { renews: true, ..Standing::default() },
+        SyncState { renews: true, ..SyncState::default() },
         Phase::Settled,
     );
     assert_eq!(leaves(&mut deliveries, &cursor).len(), 1);
@@ -568,7 +582,7 @@ fn messages_behind_an_open_transaction_count_as_delayed_and_are_not_shown() {
     sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
     assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, false)]);
 
-    let counts = deliveries.shown(0).counts(&cursor, 2, Now::default());
+    let counts = deliveries.stats(0).counts(&cursor, 2, Now::default());
     assert_eq!((counts.ready, counts.unacked, counts.delayed), (1, 1, 3));
     assert_eq!([2, i64::MAX].map(|end| deliveries.ready_below(&cursor, end, 0)), [1, 4]);
     let view = deliveries.view(&cursor, 0..2, 9, Now::default());

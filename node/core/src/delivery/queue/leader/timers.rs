@@ -5,13 +5,13 @@ use std::time::Duration;
 use model::pauses::Pauses;
 use tokio::time::Instant;
 
-use super::ahead::BUDGET_CHECK;
-use super::shown::Length;
+use super::look_ahead::BUDGET_CHECK_INTERVAL;
+use super::stats::Length;
 use super::{Leader, Now};
-use crate::delivery::dead_letters as letters;
+use crate::delivery::dead_letters;
 
 /// How often remote gateways are checked for liveness.
-pub(super) const GATEWAY_CHECK: Duration = Duration::from_millis(500);
+pub(super) const GATEWAY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest sleep towards a time of day, since the clock may be corrected meanwhile.
 const WALL_SLEEP_MAX: Duration = Duration::from_secs(5);
 
@@ -19,8 +19,8 @@ pub(super) struct Timers {
     /// The earliest time of the next proposal.
     pub(super) propose_at: Instant,
     /// The earliest time of the next round of dead letters.
-    pub(super) letters_at: Instant,
-    pub(super) letters_pauses: Pauses,
+    pub(super) dead_letters_at: Instant,
+    pub(super) dead_letter_backoff: Pauses,
     /// The last liveness check of gateways.
     pub(super) gateways_checked: Instant,
     /// The last check for deleted sources of dead letters.
@@ -38,8 +38,8 @@ impl Timers {
         let now = Instant::now();
         Self {
             propose_at: now,
-            letters_at: now,
-            letters_pauses: letters::BACKOFF,
+            dead_letters_at: now,
+            dead_letter_backoff: dead_letters::BACKOFF,
             gateways_checked: now,
             sources_checked: now,
             led: now,
@@ -66,22 +66,22 @@ impl Leader {
         if self.leads && self.in_flight.is_none() && !self.pending.is_empty() {
             wake.no_later_than(self.timers.propose_at);
         }
-        if !self.leads || !self.is_open() || self.handle.queue.is_stream() {
+        if !self.leads || !self.is_open() || self.log.queue.is_stream() {
             return wake.0;
         }
         let instant = Instant::now();
 
         // A delayed message that comes due matters only to a consumer or to a length limit.
-        if let Some(due_ms) = self.handle.cursor(|cursor| cursor.due_after(now.wall)).flatten()
-            && (self.deliveries.has_consumers() || Length::max_of(&self.handle.rules()).is_some())
+        if let Some(due_ms) = self.log.cursor(|cursor| cursor.due_after(now.wall)).flatten()
+            && (self.deliveries.has_consumers() || Length::max_of(&self.log.rules()).is_some())
         {
             wake.no_later_than(instant + time_until(due_ms, now.wall).min(WALL_SLEEP_MAX));
         }
-        if let Some(expiry_ms) = self.handle.cursor(|cursor| cursor.expiry_after(now.wall)).flatten() {
+        if let Some(expiry_ms) = self.log.cursor(|cursor| cursor.expiry_after(now.wall)).flatten() {
             wake.no_later_than(instant + time_until(expiry_ms, now.wall).min(WALL_SLEEP_MAX));
         }
-        if self.may_send_letters() {
-            wake.no_later_than(self.timers.letters_at.max(instant));
+        if self.may_send_dead_letters() {
+            wake.no_later_than(self.timers.dead_letters_at.max(instant));
         }
 
         if let Some(timeout_ms) = self.deliveries.next_deadline().filter(|_| !self.holds_back()) {
@@ -91,11 +91,11 @@ impl Leader {
             wake.no_later_than(instant + time_until(rate_allows_ms, now.steady));
         }
         if self.awaits_budget() {
-            wake.no_later_than(instant + BUDGET_CHECK);
+            wake.no_later_than(instant + BUDGET_CHECK_INTERVAL);
         }
 
-        if self.deliveries.has_remote(self.handle.context.node_id()) {
-            wake.no_later_than(self.timers.gateways_checked + GATEWAY_CHECK);
+        if self.deliveries.has_remote(self.log.context.node_id()) {
+            wake.no_later_than(self.timers.gateways_checked + GATEWAY_CHECK_INTERVAL);
         }
         if !self.discovery.is_over() {
             wake.no_later_than(self.discovery.next_check());

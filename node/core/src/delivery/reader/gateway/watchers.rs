@@ -31,7 +31,7 @@ pub struct KnownReader {
 pub(super) struct Watcher {
     pub(super) known: KnownReader,
     /// Held from a pull until its messages are sent, so overlapping pulls deliver in order.
-    pub(super) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) pull_lock: Arc<tokio::sync::Mutex<()>>,
     /// Whether a pull may find more than the last one. Each waiting client has a receiver.
     pub(super) has_news: watch::Sender<bool>,
     pub(super) progress: Mutex<SentProgress>,
@@ -52,7 +52,7 @@ pub(super) struct Watchers {
     all: BTreeMap<ReaderRef, Arc<Watcher>>,
     by_pattern: ByPattern,
     /// The readers of which the leader is to get a note.
-    pub(super) untold: BTreeSet<ReaderRef>,
+    pub(super) unreported: BTreeSet<ReaderRef>,
 }
 
 impl KnownReader {
@@ -90,7 +90,7 @@ impl Watchers {
 
         let watcher = Arc::new(Watcher {
             known: known.clone(),
-            turn: Arc::default(),
+            pull_lock: Arc::default(),
             has_news: watch::Sender::new(true),
             progress: Mutex::new(SentProgress { sent: Delivered::default(), token: 0, noted_at: Instant::now() }),
         });
@@ -127,13 +127,13 @@ impl Watchers {
     }
 
     /// A new leader knows only the committed positions.
-    pub(super) fn retell_all(&mut self) {
-        self.untold.extend(self.all.keys().cloned());
+    pub(super) fn report_all(&mut self) {
+        self.unreported.extend(self.all.keys().cloned());
     }
 
     pub(super) fn take_notes(&mut self) -> Vec<ReaderNote> {
         let mut notes = Vec::new();
-        for watcher in std::mem::take(&mut self.untold).iter().filter_map(|which| self.all.get(which)) {
+        for watcher in std::mem::take(&mut self.unreported).iter().filter_map(|which| self.all.get(which)) {
             watcher.progress.lock().noted_at = Instant::now();
             notes.push(watcher.note());
         }
@@ -146,9 +146,9 @@ impl Watchers {
             let silence = watcher.progress.lock().noted_at.elapsed();
             let is_used = Arc::strong_count(watcher) > 1;
             if is_used && silence >= watcher.known.note_interval {
-                self.untold.insert(which.clone());
+                self.unreported.insert(which.clone());
             }
-            if is_used || silence < LINGER_TIMEOUT || self.untold.contains(which) {
+            if is_used || silence < LINGER_TIMEOUT || self.unreported.contains(which) {
                 return true;
             }
 

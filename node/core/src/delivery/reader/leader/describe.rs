@@ -6,7 +6,7 @@ use model::stream::{NamedCursorView, ReaderRef};
 use tokio::time::Instant;
 
 use super::ReaderLeader;
-use super::unread::Unread;
+use super::backlog::ReaderBacklog;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::rpc::streams::CallError;
@@ -34,7 +34,7 @@ impl ReaderLeader {
         let (first, looked_to) = self.first_unread(&unread, 1).await?;
         let from = first.first().copied().unwrap_or(looked_to);
         self.with_reader(which, |live| live.skip_to(from))?;
-        let unread = Unread { from, ..unread };
+        let unread = ReaderBacklog { from, ..unread };
         view.unread = self.count_unread(&unread).await?;
         if view.unread > PAGE_MAX as u64 {
             let rest = self.index.count_matching(&unread.selection.patterns, unread.rest()..i64::MAX).await?;
@@ -66,7 +66,7 @@ impl ReaderLeader {
     pub(crate) async fn peek_reader(&self, name: &str, from: i64, count: usize) -> Result<Option<Vec<i64>>> {
         let Some(which) = self.reader_named(name)? else { return Ok(None) };
         let unread = self.unread(&which).await?;
-        let unread = Unread { from: unread.from.max(from), ..unread };
+        let unread = ReaderBacklog { from: unread.from.max(from), ..unread };
         Ok(Some(self.first_unread(&unread, count).await?.0))
     }
 }

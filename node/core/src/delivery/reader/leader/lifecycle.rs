@@ -25,11 +25,11 @@ const EVICTED_MAX: usize = 1_024;
 const ABANDONED_DELAY: Duration = Duration::from_secs(10);
 
 impl ReaderLeader {
-    pub(super) async fn open_reader_here(&self, reader: Reader, from: i64) -> Result<Outcome> {
+    pub(super) async fn open(&self, reader: Reader, from: i64) -> Result<Outcome> {
         let max = self.log.context.config().limits.cursors_max;
-        if self.readers_here() >= max && self.reader_named(&reader.name)?.is_none() {
+        if self.readers_on_node() >= max && self.reader_named(&reader.name)?.is_none() {
             self.close_abandoned().await?;
-            if self.readers_here() >= max {
+            if self.readers_on_node() >= max {
                 return Err(CallError::CursorsMax(max));
             }
         }
@@ -47,13 +47,13 @@ impl ReaderLeader {
             machine.stream().reader(&name).filter(|(known, _)| known.token == token).map(|(known, _)| known.which())
         })?;
         if let Some(which) = own {
-            self.roster().keep_lasts(which, lasts.into());
+            self.table().cache_lasts(which, lasts.into());
         }
         Ok(opened)
     }
 
     /// The readers in the replicas of this node.
-    fn readers_here(&self) -> usize {
+    fn readers_on_node(&self) -> usize {
         let count = |machine: &PartitionMachine| machine.stream().readers().len();
         self.log.context.router.locals().iter().filter_map(|local| local.raft().partition(count)).sum()
     }
@@ -70,7 +70,7 @@ impl ReaderLeader {
             opened = self.log.change(open).await;
         }
         if let Some(which) = self.reader_named(&name)? {
-            self.follow_reader(&which)?;
+            self.sync_reader(&which)?;
         }
         opened
     }
@@ -82,8 +82,8 @@ impl ReaderLeader {
 
     /// The longest abandoned first.
     fn abandoned(&self) -> Vec<ReaderRef> {
-        let roster = self.roster();
-        let all = roster.live.iter().filter_map(|(which, live)| Some((live.abandoned_since()?, which)));
+        let table = self.table();
+        let all = table.live.iter().filter_map(|(which, live)| Some((live.abandoned_since()?, which)));
         let mut all: Vec<_> = all.filter(|(since, _)| since.elapsed() >= ABANDONED_DELAY).collect();
         all.sort_unstable();
         all.into_iter().take(EVICTED_MAX).map(|(_, which)| which.clone()).collect()
@@ -92,7 +92,7 @@ impl ReaderLeader {
     pub(crate) async fn close_readers(&self, readers: &[ReaderRef]) -> Result<()> {
         for some in readers.chunks(NAMED_MAX) {
             self.log.change(Command::Reader(ReaderCommand::Close(some.to_vec()))).await?;
-            some.iter().try_for_each(|which| self.follow_reader(which))?;
+            some.iter().try_for_each(|which| self.sync_reader(which))?;
         }
         Ok(())
     }
@@ -110,15 +110,15 @@ impl ReaderLeader {
             .await
         {
             // Another call may have promoted the reader meanwhile.
-            Ok(_) | Err(CallError::Refused(StreamRefusal::NoCursor)) => self.follow_reader(which),
+            Ok(_) | Err(CallError::Refused(StreamRefusal::NoCursor)) => self.sync_reader(which),
             Err(error) => Err(error),
         }
     }
 
     pub(crate) async fn commit_positions(&self) -> Result<()> {
         let moved: Vec<_> = {
-            let roster = self.roster();
-            let moved = roster.live.iter().filter(|(_, live)| live.sent != live.committed);
+            let table = self.table();
+            let moved = table.live.iter().filter(|(_, live)| live.sent != live.committed);
             moved.map(|(which, live)| (which.clone(), live.sent)).collect()
         };
         for some in moved.chunks(NAMED_MAX) {
@@ -131,12 +131,12 @@ impl ReaderLeader {
     }
 
     /// Sweeps if that is due, and returns when it is next; `None` if the log has no reader.
-    pub(crate) async fn tend_readers(&self) -> Result<Option<Duration>> {
+    pub(crate) async fn maintain(&self) -> Result<Option<Duration>> {
         let count = self.log.machine(|machine| machine.stream().readers().len())?;
         let now = Instant::now();
         let (known, sweep_at) = {
-            let roster = self.roster();
-            (roster.live.len(), roster.sweep_at)
+            let table = self.table();
+            (table.live.len(), table.sweep_at)
         };
         if count == 0 && known == 0 {
             return Ok(None);
@@ -147,14 +147,14 @@ impl ReaderLeader {
 
         // A new leader knows no reader, and a call that is dropped tells nothing of its command.
         if known != count {
-            let mut all: Vec<ReaderRef> = self.roster().live.keys().cloned().collect();
+            let mut all: Vec<ReaderRef> = self.table().live.keys().cloned().collect();
             self.log.machine(|machine| all.extend(machine.stream().readers().map(|(reader, _)| reader.which())))?;
-            all.iter().try_for_each(|which| self.follow_reader(which))?;
+            all.iter().try_for_each(|which| self.sync_reader(which))?;
         }
-        let is_commit_due = *self.roster().commit_at.get_or_insert(now + COMMIT_INTERVAL) <= now;
+        let is_commit_due = *self.table().commit_at.get_or_insert(now + COMMIT_INTERVAL) <= now;
         if is_commit_due {
             self.commit_positions().await?;
-            self.roster().commit_at = Some(now + COMMIT_INTERVAL);
+            self.table().commit_at = Some(now + COMMIT_INTERVAL);
         }
 
         let (expired, next_at) = self.sweep();
@@ -165,12 +165,12 @@ impl ReaderLeader {
     /// Returns the readers that have expired, and when the next sweep is due.
     fn sweep(&self) -> (Vec<ReaderRef>, Instant) {
         let now = Instant::now();
-        let mut roster = self.roster();
-        roster.drop_passed_lasts();
+        let mut table = self.table();
+        table.drop_passed_lasts();
 
-        let mut next_at = roster.commit_at.unwrap_or(now);
+        let mut next_at = table.commit_at.unwrap_or(now);
         let mut expired = Vec::new();
-        for (which, live) in &roster.live {
+        for (which, live) in &table.live {
             match live.expires_at() {
                 Some(end) if end <= now => expired.push(which.clone()),
                 Some(end) => next_at = next_at.min(end),
@@ -178,7 +178,7 @@ impl ReaderLeader {
             }
         }
         let next_at = next_at.max(now + SWEEP_INTERVAL_MIN);
-        roster.sweep_at = Some(next_at);
+        table.sweep_at = Some(next_at);
         (expired, next_at)
     }
 }

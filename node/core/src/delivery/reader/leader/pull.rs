@@ -11,13 +11,13 @@ use super::ReaderLeader;
 use crate::delivery::page::{Fetched, PAGE_BYTES, PAGE_MAX, Page};
 use crate::delivery::proposals::Result;
 use crate::delivery::served_log::seen;
-use crate::rpc::streams::{ByteLimit, CallError, Delivery, Leased, Outcome, PullError, ReaderNote, TakeRequest};
+use crate::rpc::streams::{ByteLimit, CallError, DeliveryNumbers, Leased, Outcome, PullError, ReaderNote, TakeRequest};
 
 /// How long a description waits for a page that is on its way.
 const SENDING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ReaderLeader {
-    pub(super) async fn pull_reader_here(
+    pub(super) async fn pull(
         &self,
         note: ReaderNote,
         take: TakeRequest,
@@ -46,7 +46,7 @@ impl ReaderLeader {
         let mut deliveries = Vec::with_capacity(entries.len());
         let mut bytes = 0;
         for (entry, number) in entries.iter().zip(1..) {
-            let delivery = Delivery { count: 1, sequence: sent.sequence + number };
+            let delivery = DeliveryNumbers { count: 1, sequence: sent.sequence + number };
             bytes += names + self.log.delivery_size(entry, delivery, total - number, unread.selection.is_headers_only);
             if bytes > fit.bytes && (fit.is_strict || number > 1) {
                 unread.from = entry.position.offset;
@@ -85,7 +85,7 @@ impl ReaderLeader {
 
     /// Waits briefly until the gateway of a page that is on its way has told what it has sent.
     pub(super) async fn await_sent(&self, which: &ReaderRef) {
-        let token = || self.roster().live.get(which).and_then(|live| Some(live.held()?.token));
+        let token = || self.table().live.get(which).and_then(|live| Some(live.held()?.token));
         let Some(held) = token() else { return };
         let released = async {
             loop {

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::ReaderLeader;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::WAIT;
+use crate::delivery::served_log::POLL_TIMEOUT;
 use crate::rpc::streams::{CallError, RangeBound, ReadRange, ReadersMark, ReadersNews};
 
 /// A gateway that is so many records behind wakes all its readers, rather than learn each subject.
@@ -19,7 +19,7 @@ impl ReaderLeader {
         let mut pulses = self.log.local.news();
         let waiting =
             async { while self.log.is_open() && self.readers_mark().ok() == seen && pulses.changed().await.is_ok() {} };
-        let _or_no_news = timeout(WAIT, waiting).await;
+        let _or_no_news = timeout(POLL_TIMEOUT, waiting).await;
         if !self.log.is_open() {
             return Err(CallError::Retry);
         }
@@ -27,7 +27,7 @@ impl ReaderLeader {
         let mark = self.readers_mark()?;
         let for_all = ReadersNews { seen: mark, subjects: None, ended: Vec::new() };
         let Some(seen) = seen.filter(|seen| seen.epoch == mark.epoch) else { return Ok(for_all) };
-        let Some(ended) = self.roster().ended_after(seen.ended) else { return Ok(for_all) };
+        let Some(ended) = self.table().ended_after(seen.ended) else { return Ok(for_all) };
         if mark.next <= seen.next {
             return Ok(ReadersNews { seen: mark, subjects: Some(Vec::new()), ended });
         }
@@ -35,7 +35,7 @@ impl ReaderLeader {
             return Ok(for_all);
         }
 
-        let page = self.stream.read_here(ReadRange::tail(RangeBound::Offset(seen.next), PAGE_MAX)).await?;
+        let page = self.stream.read(ReadRange::tail(RangeBound::Offset(seen.next), PAGE_MAX)).await?;
         let subjects: BTreeSet<_> = page.entries.iter().map(|entry| entry.subject(&self.log.queue.name)).collect();
         let subjects = Some(subjects.into_iter().map(String::from).collect());
         Ok(ReadersNews { seen: ReadersMark { next: page.rest.start, ..mark }, subjects, ended })
@@ -43,7 +43,7 @@ impl ReaderLeader {
 
     fn readers_mark(&self) -> Result<ReadersMark> {
         let next = self.log.machine(PartitionMachine::last_stable_offset)?;
-        let mut roster = self.roster();
-        Ok(ReadersMark { epoch: *roster.epoch.get_or_insert_with(rand::random), next, ended: roster.ended_count })
+        let mut table = self.table();
+        Ok(ReadersMark { epoch: *table.epoch.get_or_insert_with(rand::random), next, ended: table.ended_count })
     }
 }

@@ -7,9 +7,9 @@ use model::stream::CursorRef;
 use super::ShareGroupLeader;
 use crate::delivery::leases::retired;
 use crate::delivery::page::PAGE_MAX;
-use crate::delivery::proposals::{Result, Taken};
-use crate::delivery::{Acquired, Handover, LinePlace};
-use crate::rpc::streams::{ByteLimit, TakeRequest, Ticket};
+use crate::delivery::proposals::{Result, TakeResult};
+use crate::delivery::{Acquired, Handover, Waiter};
+use crate::rpc::streams::{ByteLimit, TakeRequest, WaiterId};
 
 /// The takes of one acquisition that only skip offsets or read keys. The consumer's next turn goes on from there.
 const TAKES_MAX: usize = 16;
@@ -25,8 +25,8 @@ pub struct AcquireRequest<'a> {
     pub bytes: usize,
     pub at_least_one: bool,
     /// One that does not want the rest, for all attempts of a request. After an attempt that has acquired nothing,
-    /// `WaitQueueGateway::wait_turn` waits for unread or due records, and for freed locks.
-    pub place: &'a LinePlace,
+    /// `WaitQueueGateway::await_wake_up` waits for unread or due records, and for freed locks.
+    pub waiter: &'a Waiter,
     /// Gives the records back uncounted, unless it is told that they are sent. Drop it before a dismissal.
     pub handover: &'a Handover,
 }
@@ -39,11 +39,11 @@ impl ShareGroupLeader {
         wanted: AcquireRequest<'_>,
     ) -> Result<Acquired> {
         let token = rand::random();
-        let ticket = wanted.place.begin_take(wanted.count);
+        let waiter_id = wanted.waiter.begin_take(wanted.count);
         wanted.handover.note_acquisition(token, self.log.clone(), which);
-        let acquired = self.acquire_here(which, consumer, wanted, token, ticket).await?;
+        let acquired = self.take_batches(which, consumer, wanted, token, waiter_id).await?;
 
-        wanted.place.end_take(acquired.count());
+        wanted.waiter.end_take(acquired.count());
         if acquired.ranges.is_empty() {
             wanted.handover.forget_acquisition(token);
         }
@@ -51,24 +51,24 @@ impl ShareGroupLeader {
     }
 
     /// Cuts the batches here, so that no turn waits for that.
-    async fn acquire_here(
+    async fn take_batches(
         &self,
         which: CursorRef,
         consumer: &str,
         wanted: AcquireRequest<'_>,
         token: u64,
-        ticket: Option<Ticket>,
+        waiter_id: Option<WaiterId>,
     ) -> Result<Acquired> {
         // Spent messages count as due, and would give the line turn after turn until the next round of maintenance.
         let now_ms = self.log.wall_ms();
-        let spent = self.log.named(which, |cursor, machine| retired(cursor, machine, now_ms, PAGE_MAX))?;
-        self.log.settle(which, spent).await?;
+        let exhausted = self.log.with_cursor(which, |cursor, machine| retired(cursor, machine, now_ms, PAGE_MAX))?;
+        self.log.settle(which, exhausted).await?;
 
         let fit = Some(ByteLimit { bytes: wanted.bytes, overhead: 0, is_strict: !wanted.at_least_one });
         for _ in 0..TAKES_MAX {
             let take = TakeRequest { consumer: consumer.to_owned(), count: wanted.count.clamp(1, PAGE_MAX) };
-            let Taken { page, acquired } =
-                self.log.proposals.take(which, take, fit, token, ticket, wanted.is_exact).await?;
+            let TakeResult { page, acquired } =
+                self.log.proposals.take(which, take, fit, token, waiter_id, wanted.is_exact).await?;
             if !acquired.ranges.is_empty() {
                 let batches: Vec<Bytes> = acquired.batches.iter().map(|batch| batch.bytes.clone()).collect();
                 self.log.local.traffic().note_fetched(&batches, acquired.count());

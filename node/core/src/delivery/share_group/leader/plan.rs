@@ -10,11 +10,11 @@ use model::record::BatchFacts;
 use model::stream::{Change, Command, Cursor, CursorRef, LeaseVerdict, Position};
 
 use super::ShareGroupLeader;
-use crate::delivery::consumer::leader::plan::{Planned, Portion, Unread, joined};
+use crate::delivery::consumer::leader::plan::{BatchSelection, PlannedTake, UnreadOffsets, merge_ranges};
 use crate::delivery::key_order::windows::Windows;
 use crate::delivery::page::{PAGE_BYTES, PAGE_MAX};
-use crate::delivery::proposals::{Result, Waiting};
-use crate::delivery::records::Visible;
+use crate::delivery::proposals::{QueuedTake, Result};
+use crate::delivery::records::Visibility;
 use crate::delivery::served_log::{extent_of, seen};
 use crate::log::{StoredBatch, placed};
 use crate::message::unpacker::Unpacker;
@@ -37,7 +37,7 @@ struct Candidates {
     skipped: Vec<(i64, i64)>,
     /// There are none, but the next plan looks further.
     may_find_more: bool,
-    visible: Visible,
+    visible: Visibility,
 }
 
 /// An offset that is handed out, and the largest timestamp of its batch.
@@ -72,10 +72,10 @@ impl Candidates {
         }
 
         let new = (count - due.len()).min(credit);
-        let Unread { mut offsets, removed, has_more } = match window {
-            Some(window) => Unread::free(window, cursor, machine, new),
+        let UnreadOffsets { mut offsets, removed, has_more } = match window {
+            Some(window) => UnreadOffsets::free(window, cursor, machine, new),
             // A further page is for the rests of batches, and for offsets without a message.
-            None => Unread::of(cursor, machine, if new == 0 { 0 } else { new + PAGE_MAX }),
+            None => UnreadOffsets::of(cursor, machine, if new == 0 { 0 } else { new + PAGE_MAX }),
         };
         skipped.extend(removed);
         offsets.extend(due.keys());
@@ -90,7 +90,7 @@ impl Candidates {
             delivery_limit: cursor.rules().delivery_limit,
             credit,
             skipped,
-            visible: Visible::of(cursor),
+            visible: Visibility::of(cursor),
         }
     }
 
@@ -130,7 +130,7 @@ impl Candidates {
     }
 
     /// Picks a take's messages. Of the upcoming offsets below `end`, only those in the batches have a message.
-    fn pick(&mut self, batches: &[StoredBatch], end: i64, share: usize, is_exact: bool) -> Vec<Picked> {
+    fn pick(&mut self, batches: &[StoredBatch], end: i64, allotment: usize, is_exact: bool) -> Vec<Picked> {
         let mut picked = Vec::new();
         let mut take_max = usize::MAX;
         let mut unpacker = Unpacker::default();
@@ -147,7 +147,7 @@ impl Candidates {
             let before = picked.len();
             while let Some(offset) = self.next_below(batch.next_offset) {
                 take_max = take_max.min(self.take_max(offset));
-                let is_wanted = picked.len() < share && self.has_credit_for(offset);
+                let is_wanted = picked.len() < allotment && self.has_credit_for(offset);
                 let ends_batch = !is_exact && picked.len() > before;
                 if picked.len() >= take_max || !(is_wanted || ends_batch) {
                     return picked;
@@ -196,36 +196,37 @@ impl ShareGroupLeader {
         &self,
         windows: &mut Windows,
         which: CursorRef,
-        mut takes: Vec<Waiting>,
+        mut takes: Vec<QueuedTake>,
         first: &[Command],
-    ) -> Result<Vec<Planned>> {
-        let asked = |takes: &[Waiting]| takes.iter().map(|waiting| waiting.share).sum::<usize>().min(ASKED_MAX);
+    ) -> Result<Vec<PlannedTake>> {
+        let asked = |takes: &[QueuedTake]| takes.iter().map(|queued| queued.allotment).sum::<usize>().min(ASKED_MAX);
         let seen = self.log.machine(seen)?;
         windows.read_ahead(&self.log, which, asked(&takes)).await?;
 
         let now_ms = self.log.wall_ms();
-        let credit = self.log.named(which, |cursor, machine| credit_after(cursor, machine, which, first, now_ms))?;
-        let is_dealt = self.consumers.share_out(windows, which, &mut takes, &[], credit)?;
-        let mut candidates = self.log.named(which, |cursor, machine| {
+        let credit =
+            self.log.with_cursor(which, |cursor, machine| credit_after(cursor, machine, which, first, now_ms))?;
+        let is_allocated = self.consumers.allocate(windows, which, &mut takes, &[], credit)?;
+        let mut candidates = self.log.with_cursor(which, |cursor, machine| {
             Candidates::of(cursor, machine, windows.of(which), asked(&takes), credit, now_ms)
         })?;
 
         let mut planned = Vec::new();
-        for waiting in takes {
-            let portion = self.read_portion(&mut candidates, &waiting).await?;
-            let is_empty = portion.messages.is_empty();
-            if !is_dealt {
-                self.consumers.note_undealt(which, &waiting, portion.messages.len());
-            } else if let Some(ticket) = waiting.ticket.filter(|_| is_empty && waiting.share > 0) {
-                self.wait_queues.put_back(which, ticket, waiting.take.count);
+        for queued in takes {
+            let selection = self.select_batches(&mut candidates, &queued).await?;
+            let is_empty = selection.messages.is_empty();
+            if !is_allocated {
+                self.consumers.remove_if_served(which, &queued, selection.messages.len());
+            } else if let Some(waiter_id) = queued.waiter_id.filter(|_| is_empty && queued.allotment > 0) {
+                self.wait_queues.put_back(which, waiter_id, queued.take.count);
             }
 
-            let skipped = joined(std::mem::take(&mut candidates.skipped));
+            let skipped = merge_ranges(std::mem::take(&mut candidates.skipped));
             let skips = skipped != Ranges::default();
             let has_more = skips || candidates.may_find_more;
-            let one = Planned { which, waiting, entries: Vec::new(), portion, skipped, seen, has_more };
+            let one = PlannedTake { which, queued, entries: Vec::new(), selection, skipped, seen, has_more };
             if is_empty && !skips {
-                one.answer_idle();
+                one.complete_empty();
             } else {
                 planned.push(one);
             }
@@ -233,13 +234,13 @@ impl ShareGroupLeader {
         Ok(planned)
     }
 
-    async fn read_portion(&self, candidates: &mut Candidates, waiting: &Waiting) -> Result<Portion> {
-        let bytes_max = waiting.fit.map_or(PAGE_BYTES, |fit| fit.bytes.min(PAGE_BYTES));
+    async fn select_batches(&self, candidates: &mut Candidates, queued: &QueuedTake) -> Result<BatchSelection> {
+        let bytes_max = queued.fit.map_or(PAGE_BYTES, |fit| fit.bytes.min(PAGE_BYTES));
         let is_too_large =
-            |batch: &StoredBatch| waiting.fit.is_some_and(|fit| fit.is_strict && batch.bytes.len() > fit.bytes);
+            |batch: &StoredBatch| queued.fit.is_some_and(|fit| fit.is_strict && batch.bytes.len() > fit.bytes);
 
         // The second read is for a gap that compaction or a transaction has left, which may be wide.
-        for count in [waiting.share, usize::MAX] {
+        for count in [queued.allotment, usize::MAX] {
             let wanted = candidates.upcoming(count);
             let Some(&last) = wanted.last() else { break };
             let located =
@@ -251,16 +252,16 @@ impl ShareGroupLeader {
                 break;
             }
 
-            let picked = candidates.pick(&batches, end, waiting.share, waiting.is_exact);
+            let picked = candidates.pick(&batches, end, queued.allotment, queued.is_exact);
             if !picked.is_empty() {
                 let messages = self.log.machine(|machine| {
                     let id_of = |one: &Picked| machine.stream().id_of(one.offset, one.time_ms);
                     picked.iter().map(|one| Position { offset: one.offset, id: id_of(one) }).collect()
                 })?;
-                return Ok(Portion { messages, batches });
+                return Ok(BatchSelection { messages, batches });
             }
         }
-        Ok(Portion::default())
+        Ok(BatchSelection::default())
     }
 }
 
@@ -282,14 +283,14 @@ mod tests {
             credit,
             skipped: Vec::new(),
             may_find_more: false,
-            visible: Visible::Committed,
+            visible: Visibility::Committed,
         }
     }
 
     /// Takes from a log of whole batches with the offsets 0 to 39.
-    fn take(candidates: &mut Candidates, share: usize, is_exact: bool) -> Vec<i64> {
+    fn take(candidates: &mut Candidates, allotment: usize, is_exact: bool) -> Vec<i64> {
         let log = [0, 10, 20, 30].map(|base| batch(base, Compression::None, |_| true));
-        candidates.pick(&log, 40, share, is_exact).iter().map(|one| one.offset).collect()
+        candidates.pick(&log, 40, allotment, is_exact).iter().map(|one| one.offset).collect()
     }
 
     #[test]
@@ -308,11 +309,11 @@ mod tests {
         let mut candidates = unread(5..50, 3);
         let picked: Vec<i64> = candidates.pick(&log, 40, 500, true).iter().map(|one| one.offset).collect();
         assert_eq!(picked, [12, 16, 25]);
-        assert_eq!(joined(candidates.skipped), Ranges::of([(5, 12), (13, 16), (17, 25)]));
+        assert_eq!(merge_ranges(candidates.skipped), Ranges::of([(5, 12), (13, 16), (17, 25)]));
 
         let mut candidates = unread(0..50, 3);
         assert!(candidates.pick(&[], 40, 500, true).is_empty());
-        assert_eq!(joined(candidates.skipped), Ranges::of([(0, 40)]), "what was not read stays");
+        assert_eq!(merge_ranges(candidates.skipped), Ranges::of([(0, 40)]), "what was not read stays");
     }
 
     #[test]

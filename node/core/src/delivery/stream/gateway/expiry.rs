@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{StreamError, StreamGateway, unexpected};
 use crate::access::{Delete, Describe, Permit};
-use crate::delivery::queue::gateway::METADATA_LAG_MAX;
+use crate::delivery::queue::gateway::METADATA_TIMEOUT;
 use crate::delivery::{Lifetime, StreamHandle};
 use crate::rpc::streams::{Call, Outcome};
 
@@ -31,7 +31,7 @@ impl StreamGateway {
 
     /// The ms that a stream has left, if its leader says so in time.
     pub(crate) async fn ttl_of(&self, queue: &Queue) -> Option<i64> {
-        let stream = Permit::node(StreamHandle::of_queue(Arc::new(queue.clone())));
+        let stream = Permit::node(StreamHandle::from_queue(Arc::new(queue.clone())));
         timeout(REPORT_TIMEOUT, self.stream_lifetime(&stream)).await.ok()?.ok()?.left_ms
     }
 
@@ -59,7 +59,7 @@ impl StreamGateway {
         if refusal != StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)) {
             return refusal.into();
         }
-        self.context().is_deleted_within(stream.queue(), METADATA_LAG_MAX).await;
+        self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
         StreamError::Deleted
     }
 }

@@ -7,22 +7,23 @@ use crate::delivery::proposals::Result;
 use crate::rpc::streams::{Outcome, RangeBound, ReadRange, StreamCounters};
 
 impl StreamLeader {
-    pub(crate) async fn usage_here(&self) -> Result<Usage> {
+    pub(crate) async fn usage(&self) -> Result<Usage> {
         let read =
             |machine: &PartitionMachine| (machine.stream().usage(machine.stable_extent()), machine.max_timestamp().0);
         let (usage, newest_ms) = self.log.confirmed(read).await?;
         // A busy stream may be trimmed faster than its first record is read.
-        let first_ms = self.log.context.log().timestamp_at(&self.log.local, usage.view.start).await.unwrap_or_default();
+        let first_ms =
+            self.log.context.node_logs().timestamp_at(&self.log.local, usage.view.start).await.unwrap_or_default();
         let keys = if usage.keys.is_some() { usage.keys } else { self.index.subject_total(usage.view).await };
         let last_ms = Some(newest_ms).filter(|ms| *ms >= 0);
         let has_transactions = self.log.machine(PartitionMachine::has_transactions)?;
         Ok(Usage { keys, first_ms, last_ms, has_transactions, ..usage })
     }
 
-    pub(crate) async fn set_last_here(&self, last: StreamCounters) -> Result<Outcome> {
+    pub(crate) async fn set_last(&self, last: StreamCounters) -> Result<Outcome> {
         let view = self.log.confirmed(|machine| machine.stream().view(machine.extent())).await?;
         let newest = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) };
-        if self.read_here(newest).await?.entries.first().is_some_and(|top| top.position.id > last.id) {
+        if self.read(newest).await?.entries.first().is_some_and(|top| top.position.id > last.id) {
             return Err(StreamRefusal::Id(IdRefusal::NotGreater).into());
         }
 

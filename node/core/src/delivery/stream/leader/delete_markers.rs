@@ -21,8 +21,8 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl StreamLeader {
-    /// As [`Self::mark`], for the records whose deadlines have these generations.
-    pub(super) async fn mark_due(&self, due: &[u64]) -> Result<MutexGuard<'_, ()>> {
+    /// As [`Self::write_markers`], for the records whose deadlines have these generations.
+    pub(super) async fn write_due_markers(&self, due: &[u64]) -> Result<MutexGuard<'_, ()>> {
         let mut offsets: Vec<i64> = self.log.machine(|machine| {
             if machine.stream().limits().marker_ttl_ms.is_none() {
                 return Vec::new();
@@ -34,12 +34,12 @@ impl StreamLeader {
             due.iter().filter_map(record).collect()
         })?;
         offsets.sort_unstable();
-        self.mark(&offsets).await
+        self.write_markers(&offsets).await
     }
 
     /// Writes the markers for these ascending offsets. The caller keeps the guard until it has removed their records:
     /// of two removals side by side, each would leave a subject's marker to the other.
-    pub(super) async fn mark(&self, expiring: &[i64]) -> Result<MutexGuard<'_, ()>> {
+    pub(super) async fn write_markers(&self, expiring: &[i64]) -> Result<MutexGuard<'_, ()>> {
         let alone = self.expiring.lock().await;
         let markers = self.log.machine(|machine| machine.stream().markers_for(expiring, machine.extent()))?;
         let mut unread: Vec<i64> = markers.iter().map(|(offset, _)| *offset).collect();
@@ -96,7 +96,7 @@ impl StreamLeader {
             id: WantedId::NextIf(condition),
             once: None,
         };
-        let appended = self.gateway.append(&Permit::node(StreamHandle::of_queue(self.log.queue.clone())), &marker)?;
+        let appended = self.gateway.append(&Permit::node(StreamHandle::from_queue(self.log.queue.clone())), &marker)?;
         appended.await.map(drop)
     }
 }

@@ -17,7 +17,7 @@ const LOOKS_MAX: usize = 4 * PAGE_MAX;
 const _: () = assert!(LOOKS_MAX >= model::limits::NAMED_CURSORS_MAX);
 
 impl StreamLeader {
-    pub(crate) async fn trim_here(&self, trim: TrimRequest) -> Result<Outcome> {
+    pub(crate) async fn trim(&self, trim: TrimRequest) -> Result<Outcome> {
         // Only a trim that ends within the applied log is the same on a deposed leader.
         let applied_end = self.log.machine(PartitionMachine::next_offset)?;
         if trim.as_of.is_none_or(|end| end > applied_end) {
@@ -43,7 +43,7 @@ impl StreamLeader {
     }
 
     /// With a cursor, only the messages that it has pending are deleted, and it acknowledges them first.
-    pub(crate) async fn delete_here(
+    pub(crate) async fn delete(
         &self,
         cursor: Option<CursorRef>,
         ids: Vec<Id>,
@@ -64,7 +64,7 @@ impl StreamLeader {
     }
 
     /// As in Redis, a trim with a delete policy keeps to no blocks.
-    pub(crate) async fn plan_trim_here(&self, trim: TrimRequest, policy: DeletePolicy) -> Result<Outcome> {
+    pub(crate) async fn plan_trim(&self, trim: TrimRequest, policy: DeletePolicy) -> Result<Outcome> {
         // A deposed leader misses acknowledgements, and would find too little.
         self.log.confirm_idle().await?;
         let end = self.log.machine(PartitionMachine::next_offset)?.min(trim.as_of.unwrap_or(i64::MAX));

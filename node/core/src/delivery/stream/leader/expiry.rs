@@ -26,7 +26,7 @@ const PAUSE_MS_MAX: i64 = 60_000;
 
 impl StreamLeader {
     /// Never returns. Runs at each replica, and acts at the leader.
-    pub(crate) async fn keep_deadlines(&self, topology: Arc<dyn Topology>) {
+    pub(crate) async fn run_expiry(&self, topology: Arc<dyn Topology>) {
         let raft = self.log.local.raft();
         let mut news = self.log.local.news();
         loop {
@@ -66,12 +66,12 @@ impl StreamLeader {
         }
 
         let is_full = due.len() == EXPIRED_PER_APPLY_MAX;
-        let _alone = self.mark_due(&due).await?;
+        let _alone = self.write_due_markers(&due).await?;
         self.log.change(Command::Deadline(DeadlineCommand::Expire(due))).await?;
         Ok(if is_full || self.log.has_expired() { Duration::ZERO } else { BATCH_INTERVAL })
     }
 
-    pub(crate) async fn lifetime_here(&self, of: Expiring) -> Result<Outcome> {
+    pub(crate) async fn lifetime(&self, of: Expiring) -> Result<Outcome> {
         self.log.confirm().await?;
         Ok(Outcome::Lifetime(Report(self.lifetime_now(of)?)))
     }

@@ -10,7 +10,7 @@ use crate::rpc::streams::{CallError, KeyedRecord, Outcome};
 
 impl StreamLeader {
     /// A record that is replaced meanwhile makes the gateway ask again.
-    pub(crate) async fn keyed_here(&self, keys: &[u128], with_values: bool) -> Result<(Outcome, Vec<Bytes>)> {
+    pub(crate) async fn find_keys(&self, keys: &[u128], with_values: bool) -> Result<(Outcome, Vec<Bytes>)> {
         self.log.confirm().await?;
         let mut records = Vec::with_capacity(keys.len());
         let mut values = Vec::new();

@@ -15,7 +15,7 @@ use crate::rpc::streams::{CallError, LoadStep, Outcome};
 const MALFORMED: CallError = CallError::Refused(StreamRefusal::Invalid(AckSetRefusal::Ranges));
 
 impl StreamLeader {
-    pub(crate) async fn load_here(&self, parts: Vec<Bytes>) -> Result<Outcome> {
+    pub(crate) async fn load(&self, parts: Vec<Bytes>) -> Result<Outcome> {
         if !self.log.is_open() {
             return Err(CallError::Retry);
         }

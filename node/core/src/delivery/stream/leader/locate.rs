@@ -19,7 +19,8 @@ impl StreamLeader {
             RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
             RangeBound::Id(id) => return self.locate_id(id).await,
         };
-        let offset = self.log.context.log().offset_of(&self.log.local, position).await.map_err(|_| CallError::Retry)?;
+        let offset =
+            self.log.context.node_logs().offset_of(&self.log.local, position).await.map_err(|_| CallError::Retry)?;
         self.log.machine(|machine| offset.min(machine.last_stable_offset()))
     }
 
@@ -55,7 +56,7 @@ impl StreamLeader {
             found = first.clamp(from, to);
             Step::Stop
         };
-        let scanned = self.log.context.log().scan_kept(&self.log.local, from, applied, 0, look).await;
+        let scanned = self.log.context.node_logs().scan_kept(&self.log.local, from, applied, 0, look).await;
         scanned.map_err(|_| CallError::Retry)?;
         Ok(found)
     }

@@ -27,7 +27,7 @@ impl StreamLeader {
         let start = self.log.machine(PartitionMachine::log_start)?;
         let from = start.max(self.cache.lock().aged_below);
         let Some(oldest_ms) =
-            self.log.context.log().timestamp_at(&self.log.local, from).await.map_err(|_| CallError::Retry)?
+            self.log.context.node_logs().timestamp_at(&self.log.local, from).await.map_err(|_| CallError::Retry)?
         else {
             return Ok(i64::MAX);
         };
@@ -58,7 +58,7 @@ impl StreamLeader {
         let until = Instant::now() + EVICTION_TIMEOUT;
         while !aged.is_empty() && Instant::now() < until {
             let (expiring, end) = self.log.machine(|machine| first_expiring(machine, &aged))?;
-            let _alone = self.mark(&expiring).await?;
+            let _alone = self.write_markers(&expiring).await?;
             if !expiring.is_empty() {
                 let ranges = Ranges::of(expiring.iter().map(|offset| (*offset, offset + 1)));
                 self.log.proposals.run(Command::Evict(ranges)).await?;

@@ -15,7 +15,7 @@ use crate::rpc::streams::CallError;
 const FOUND_MAX: usize = 1_024;
 
 impl StreamLeader {
-    pub(crate) async fn read_here(&self, span: ReadRange) -> Result<Page> {
+    pub(crate) async fn read(&self, span: ReadRange) -> Result<Page> {
         if span.confirmed {
             self.log.confirm().await?;
         }
@@ -43,9 +43,9 @@ impl StreamLeader {
         Ok(Page { entries, rest, left, seen })
     }
 
-    pub(crate) async fn search_here(&self, span: ReadRange, pattern: &str) -> Result<Page> {
+    pub(crate) async fn search(&self, span: ReadRange, pattern: &str) -> Result<Page> {
         if pattern == subject::REST {
-            return self.read_here(span).await;
+            return self.read(span).await;
         }
         if span.confirmed {
             self.log.confirm().await?;
@@ -108,7 +108,7 @@ impl StreamLeader {
         }
     }
 
-    pub(crate) async fn fetch_here(&self, offsets: &[i64]) -> Result<Page> {
+    pub(crate) async fn fetch(&self, offsets: &[i64]) -> Result<Page> {
         let Fetched { entries, stopped_at } = self.log.entries(offsets, PAGE_BYTES).await?;
         Ok(Page { entries, rest: stopped_at.unwrap_or(i64::MAX)..i64::MAX, left: 0, seen: self.log.machine(seen)? })
     }

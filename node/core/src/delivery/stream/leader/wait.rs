@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::StreamLeader;
 use crate::delivery::leases::until_due;
 use crate::delivery::proposals::Result;
-use crate::delivery::served_log::WAIT;
+use crate::delivery::served_log::POLL_TIMEOUT;
 use crate::rpc::streams::{CallError, Outcome, ReadWatermark};
 
 impl StreamLeader {
@@ -17,14 +17,14 @@ impl StreamLeader {
     pub(crate) async fn wait(&self, cursor: Option<&str>, seen: ReadWatermark) -> Result<Outcome> {
         let until_news = |machine: &PartitionMachine| {
             let Some(name) = cursor else {
-                return Some(if machine.last_stable_offset() > seen.next { Duration::ZERO } else { WAIT });
+                return Some(if machine.last_stable_offset() > seen.next { Duration::ZERO } else { POLL_TIMEOUT });
             };
             let (_, cursor) = machine.stream().cursor(name)?;
             let has_unread = cursor.credit() > 0 && cursor.unread(machine.stable_extent()).next().is_some();
             if machine.applied().0 > seen.applied && has_unread {
                 return Some(Duration::ZERO);
             }
-            Some(until_due(cursor, machine, self.log.wall_ms()).unwrap_or(WAIT))
+            Some(until_due(cursor, machine, self.log.wall_ms()).unwrap_or(POLL_TIMEOUT))
         };
 
         let mut news = self.log.local.news();
@@ -42,7 +42,7 @@ impl StreamLeader {
             }
             Err(CallError::Retry)
         };
-        if let Ok(woken) = timeout(WAIT, waiting).await {
+        if let Ok(woken) = timeout(POLL_TIMEOUT, waiting).await {
             return woken.map(|()| Outcome::Woken(true));
         }
 

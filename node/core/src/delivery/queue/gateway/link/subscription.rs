@@ -20,7 +20,7 @@ pub struct Subscription(Source);
 enum Source {
     Consumer(Arc<Link>, u64),
     /// No leader knows a reader, and it has nothing to lose or to give back.
-    Reader(Arc<Queue>, watch::Sender<Credit>),
+    Stream(Arc<Queue>, watch::Sender<Credit>),
 }
 
 impl Subscription {
@@ -28,15 +28,15 @@ impl Subscription {
         Self(Source::Consumer(link, consumer))
     }
 
-    pub(crate) fn of_reader(stream: Arc<Queue>, credit: watch::Sender<Credit>) -> Self {
-        Self(Source::Reader(stream, credit))
+    pub(crate) fn of_stream(stream: Arc<Queue>, credit: watch::Sender<Credit>) -> Self {
+        Self(Source::Stream(stream, credit))
     }
 
     /// The number by which the queue's leader knows the consumer among those of this node; 0 for a reader.
     pub fn number(&self) -> u64 {
         match self.0 {
             Source::Consumer(_, consumer) => consumer,
-            Source::Reader(..) => 0,
+            Source::Stream(..) => 0,
         }
     }
 
@@ -45,7 +45,7 @@ impl Subscription {
     pub fn settle(&self, offset: i64, verdict: Verdict) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.settle(*consumer, offset, verdict),
-            Source::Reader(_, credit) => credit.send_modify(|credit| credit.settled += 1),
+            Source::Stream(_, credit) => credit.send_modify(|credit| credit.settled += 1),
         }
     }
 
@@ -53,7 +53,7 @@ impl Subscription {
     pub fn settle_awaited(&self, offset: i64, verdict: Verdict) -> BoxFuture<'static, Result<(), MessagesLost>> {
         match &self.0 {
             Source::Consumer(link, consumer) => link.clone().settle_awaited(*consumer, offset, verdict),
-            Source::Reader(..) => {
+            Source::Stream(..) => {
                 self.settle(offset, verdict);
                 Box::pin(ready(Ok(())))
             }
@@ -63,7 +63,7 @@ impl Subscription {
     pub fn set_credit(&self, limit: u32) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.set_credit(*consumer, limit),
-            Source::Reader(_, credit) => credit.send_modify(|credit| credit.limit = limit),
+            Source::Stream(_, credit) => credit.send_modify(|credit| credit.limit = limit),
         }
     }
 
@@ -79,7 +79,7 @@ impl Subscription {
     pub fn departure(&self) -> Option<oneshot::Receiver<()>> {
         match &self.0 {
             Source::Consumer(link, consumer) => link.watch_departure(*consumer),
-            Source::Reader(..) => None,
+            Source::Stream(..) => None,
         }
     }
 
@@ -87,14 +87,14 @@ impl Subscription {
     pub fn loss(&self) -> oneshot::Receiver<MessagesLost> {
         match &self.0 {
             Source::Consumer(link, consumer) => link.watch_loss(*consumer),
-            Source::Reader(..) => oneshot::channel().1,
+            Source::Stream(..) => oneshot::channel().1,
         }
     }
 
     pub fn queue(&self) -> &Arc<Queue> {
         match &self.0 {
             Source::Consumer(link, _) => link.queue(),
-            Source::Reader(stream, _) => stream,
+            Source::Stream(stream, _) => stream,
         }
     }
 
@@ -103,7 +103,7 @@ impl Subscription {
     pub fn retire(&self) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.retire(*consumer),
-            Source::Reader(_, credit) => credit.send_modify(|credit| credit.is_retired = true),
+            Source::Stream(_, credit) => credit.send_modify(|credit| credit.is_retired = true),
         }
     }
 }

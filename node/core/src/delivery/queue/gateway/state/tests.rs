@@ -16,8 +16,8 @@ fn holding() -> (State, u64) {
 }
 
 /// A report of this attachment that lists no consumer.
-fn report(attachment: u64) -> Report {
-    Report { number: 0, attachment, consumers: Vec::new(), finished: Vec::new() }
+fn report(attachment: u64) -> SyncReport {
+    SyncReport { number: 0, attachment, consumers: Vec::new(), finished: Vec::new() }
 }
 
 #[test]
@@ -35,14 +35,14 @@ fn a_departure_completes_when_the_last_settlement_is_committed_and_the_leader_ha
     let (gone, finished) = (state.take_changes().1, state.report(&[]).finished);
     assert_eq!((&gone[..], &finished[..]), (&[number][..], &[number][..]));
     assert!(back.try_recv().is_err());
-    state.synced(&Report { finished, ..report(1) }, None);
+    state.synced(&SyncReport { finished, ..report(1) }, None);
     assert_eq!(back.try_recv(), Ok(()));
 }
 
 #[test]
 fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_one() {
     let (mut state, number) = holding();
-    state.synced(&Report { consumers: vec![number], ..report(1) }, None);
+    state.synced(&SyncReport { consumers: vec![number], ..report(1) }, None);
     let mut lost = state.watch_loss(number);
     let (joined, mut outcome) = oneshot::channel();
     let (late, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, joined);
@@ -55,14 +55,14 @@ fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_on
 #[test]
 fn a_consumer_that_the_leader_leaves_undecided_is_reported_again_and_then_keeps_its_place() {
     let (mut state, number) = holding();
-    let listed = Report { consumers: vec![number], ..report(1) };
-    assert!(!state.synced(&listed, Some(&Places::new())));
+    let listed = SyncReport { consumers: vec![number], ..report(1) };
+    assert!(!state.synced(&listed, Some(&Ranks::new())));
     let (changed, _) = state.take_changes();
-    assert!(state.standings(&changed, false)[&number].joins);
+    assert!(state.sync_states(&changed, false)[&number].joins);
 
-    assert!(state.synced(&listed, Some(&Places::from([(number, 5)]))));
-    let standing = state.standings(&changed, true)[&number];
-    assert_eq!((standing.joins, standing.place), (false, Some(5)));
+    assert!(state.synced(&listed, Some(&Ranks::from([(number, 5)]))));
+    let sync_state = state.sync_states(&changed, true)[&number];
+    assert_eq!((sync_state.joins, sync_state.rank), (false, Some(5)));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn only_a_publish_whose_publisher_hears_of_it_or_has_gone_expires() {
         let (responder, outcome) = oneshot::channel();
         let message = Message { batch: Bytes::from_static(b"x"), options: Default::default(), unconfirmed };
         state
-            .publish(Waiting { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, 0)
+            .publish(QueuedPublish { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, 0)
             .unwrap();
         outcome
     };

@@ -8,9 +8,9 @@ use model::planted::{self, Bug};
 
 use super::{Consumer, Deliveries, Gateway, Phase, StaleAttachment};
 use crate::base::Pace;
-use crate::delivery::queue::answers::NotAdmitted;
-use crate::delivery::queue::leader::Synced;
-use crate::delivery::queue::standing::{Places, Standing};
+use crate::delivery::queue::leader::ConsumerSync;
+use crate::delivery::queue::responses::NotAdmitted;
+use crate::delivery::queue::sync_state::{Ranks, SyncState};
 use crate::delivery::types::CREDIT_MAX;
 use crate::rpc::queues::{Attachment, ConsumerState};
 
@@ -19,16 +19,16 @@ impl Deliveries {
     pub fn sync_consumers(
         &mut self,
         cursor: &AckSet,
-        synced: &Synced,
+        synced: &ConsumerSync,
         phase: Phase,
         deadline: i64,
     ) -> Result<Vec<(u64, NotAdmitted)>, StaleAttachment> {
-        let Synced { from, attachment, all, .. } = *synced;
+        let ConsumerSync { from, attachment, all, .. } = *synced;
         if self.is_stale(from, attachment) {
             return Err(StaleAttachment);
         }
         // Other consumers have moved up while a gateway was away, unless the leader was new and waited for it.
-        let keeps_places = phase != Phase::Settled || self.attachment(from).is_some();
+        let keeps_ranks = phase != Phase::Settled || self.attachment(from).is_some();
         if self.attachment(from) != Some(attachment) {
             self.leave(from);
             self.open(from, attachment);
@@ -44,7 +44,7 @@ impl Deliveries {
         }
 
         // New consumers come last, or an exclusive one that has left would get its successor refused.
-        let joins = |state: &ConsumerState| synced.standings.get(&state.consumer).is_some_and(|one| one.joins);
+        let joins = |state: &ConsumerState| synced.sync_states.get(&state.consumer).is_some_and(|one| one.joins);
         let mut consumers: Vec<&ConsumerState> = synced.consumers.iter().collect();
         consumers.sort_by_key(|state| (self.id(from, state.consumer).is_none(), joins(state)));
 
@@ -58,26 +58,26 @@ impl Deliveries {
             if phase == Phase::Discovering && joins(state) && state.holds.is_empty() {
                 continue;
             }
-            let mut standing = synced.standings.get(&state.consumer).copied();
-            if let Some(standing) = &mut standing
-                && (!keeps_places || planted::is(Bug::PlacesForgotten))
+            let mut sync_state = synced.sync_states.get(&state.consumer).copied();
+            if let Some(sync_state) = &mut sync_state
+                && (!keeps_ranks || planted::is(Bug::PlacesForgotten))
             {
-                standing.place = None;
+                sync_state.rank = None;
             }
-            if let Err(why) = self.admit(cursor, from, state, standing, deadline) {
+            if let Err(why) = self.admit(cursor, from, state, sync_state, deadline) {
                 refused.push((state.consumer, why));
             }
         }
 
         for state in &synced.consumers {
             if let Some(id) = self.id(from, state.consumer) {
-                let renews = synced.standings.get(&state.consumer).is_some_and(|standing| standing.renews);
+                let renews = synced.sync_states.get(&state.consumer).is_some_and(|sync_state| sync_state.renews);
                 self.set_renewing(id, renews, deadline);
             }
         }
 
         if all && refused.is_empty() {
-            self.strays.mark_back(from);
+            self.silent_nodes.mark_back(from);
         }
         self.recount();
         Ok(refused)
@@ -106,9 +106,9 @@ impl Deliveries {
     }
 
     /// The places of those reported consumers that are admitted.
-    pub fn places(&self, synced: &Synced) -> Places {
-        let place = |number: &u64| Some((*number, self.consumers.get(&self.id(synced.from, *number)?)?.place));
-        synced.standings.keys().filter_map(place).collect()
+    pub fn ranks(&self, synced: &ConsumerSync) -> Ranks {
+        let rank = |number: &u64| Some((*number, self.consumers.get(&self.id(synced.from, *number)?)?.rank));
+        synced.sync_states.keys().filter_map(rank).collect()
     }
 
     /// `has_holds` says that `state` lists the messages that the consumer holds.
@@ -125,7 +125,7 @@ impl Deliveries {
                 let hold = state.holds.get(state.holds.partition_point(|hold| hold.end <= *offset));
                 hold.is_some_and(|hold| hold.first <= *offset)
             };
-            self.line.keep_late(id, |late| late.retain(is_held));
+            self.eligibility.update_late(id, |late| late.retain(is_held));
         }
     }
 
@@ -134,11 +134,11 @@ impl Deliveries {
         cursor: &AckSet,
         from: NodeId,
         state: &ConsumerState,
-        standing: Option<Standing>,
+        sync_state: Option<SyncState>,
         deadline: i64,
     ) -> Result<(), NotAdmitted> {
         let ConsumerState { consumer: number, priority, exclusive, max_rate, gets, .. } = *state;
-        if self.strays.has_lost(from, &state.holds) {
+        if self.silent_nodes.has_lost(from, &state.holds) {
             return Err(NotAdmitted::MessagesLost);
         }
         let mut others = self.consumers.values().filter(|other| !other.gets && !gets);
@@ -148,13 +148,13 @@ impl Deliveries {
 
         // A released build remembers no place, but a consumer that holds messages was the active one.
         let by_holds = if state.holds.is_empty() { None } else { Some(0) };
-        let place = self.line.place(standing.and_then(|standing| standing.place).or(by_holds));
+        let rank = self.eligibility.rank(sync_state.and_then(|sync_state| sync_state.rank).or(by_holds));
         let credit = state.credit.min(CREDIT_MAX) as usize;
         let pace = max_rate.map(Pace::new);
-        let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets, place });
+        let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets, rank });
 
         // A message that the consumer has not answered, and that is no longer its own, has timed out.
-        let may_be_late = self.line.times_out && standing.is_some_and(|standing| !standing.settles);
+        let may_be_late = self.eligibility.times_out && sync_state.is_some_and(|sync_state| !sync_state.settles);
         for hold in &state.holds {
             for offset in hold.first.max(0)..hold.end.min(cursor.state().next) {
                 let is_current = cursor.is_live(offset) && cursor.exception(offset).failures == hold.failures;
@@ -231,8 +231,8 @@ impl Deliveries {
 
     fn forget(&mut self, id: ConsumerId) {
         self.consumers.remove(&id);
-        self.line.keep_late(id, BTreeSet::clear);
-        self.line.renewing.remove(&id);
+        self.eligibility.update_late(id, BTreeSet::clear);
+        self.eligibility.renewing.remove(&id);
         let held = if planted::is(Bug::UnackedOrphaned) { Vec::new() } else { self.dispatch.held(id) };
         self.dispatch.remove(id);
         self.dispatch.applied(held.into_iter().map(|offset| (offset, offset + 1)));
@@ -245,8 +245,8 @@ impl Deliveries {
 
         let mut levels = consuming.map(|consumer| consumer.priority);
         let first = levels.next();
-        self.mixed = !self.line.serves_all() || levels.any(|level| Some(level) != first);
+        self.mixed = !self.eligibility.serves_all() || levels.any(|level| Some(level) != first);
         self.mixed |= self.consumers.values().any(|consumer| consumer.pace.is_some());
-        self.line.choose_active(&self.consumers);
+        self.eligibility.choose_active(&self.consumers);
     }
 }

@@ -43,16 +43,16 @@ impl Deliveries {
             self.leave(node);
         }
         for node in &silent {
-            self.give_up(*node);
+            self.mark_silent(*node);
         }
         silent
     }
 
     /// Frees the messages of a silent node, and remembers them in case it returns.
-    fn give_up(&mut self, node: NodeId) {
+    fn mark_silent(&mut self, node: NodeId) {
         let consumers = self.gateways.get(&node).into_iter().flat_map(|gateway| gateway.consumers.values());
         let held: Vec<i64> = consumers.flat_map(|id| self.dispatch.held(*id)).collect();
-        self.strays.give_up(node, held.into_iter().map(|offset| (offset, offset + 1)));
+        self.silent_nodes.mark_silent(node, held.into_iter().map(|offset| (offset, offset + 1)));
         self.leave(node);
     }
 
@@ -60,12 +60,12 @@ impl Deliveries {
     pub fn missed(&mut self, cursor: &AckSet, nodes: impl IntoIterator<Item = NodeId>) {
         let old = (cursor.state().floor, self.old_below);
         for node in nodes {
-            self.strays.give_up(node, [old]);
+            self.silent_nodes.mark_silent(node, [old]);
         }
     }
 
     /// Whether a node that is silent may still have consumers.
-    pub fn has_strays(&self) -> bool {
-        !self.strays.is_empty()
+    pub fn has_silent_nodes(&self) -> bool {
+        !self.silent_nodes.is_empty()
     }
 }

@@ -6,7 +6,7 @@ use model::cursor::CursorCommand;
 use tokio::time::Instant;
 
 use super::{CURSOR, Leader, TURN_MAX};
-use crate::delivery::dead_letters::{self, OfQueue, Round};
+use crate::delivery::dead_letters::{self, QueueOutbox, Round};
 
 /// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters
 /// arrive first.
@@ -14,29 +14,29 @@ const FORGET: Duration = Duration::from_secs(60);
 
 impl Leader {
     /// A round of dead letters waits until the last round's commands are committed; it would otherwise repeat them.
-    pub(super) fn may_send_letters(&self) -> bool {
-        let idle = self.background.letters.is_none() && self.in_flight.is_none() && self.pending.is_empty();
-        idle && self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
+    pub(super) fn may_send_dead_letters(&self) -> bool {
+        let idle = self.background.dead_letters.is_none() && self.in_flight.is_none() && self.pending.is_empty();
+        idle && self.log.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
     }
 
-    pub(super) fn send_letters(&mut self) {
-        if self.timers.letters_at <= Instant::now() && self.may_send_letters() {
+    pub(super) fn send_dead_letters(&mut self) {
+        if self.timers.dead_letters_at <= Instant::now() && self.may_send_dead_letters() {
             let gateway = self.services.gateway.clone();
             let topology = self.services.topology.clone();
-            let handle = self.handle.clone();
-            self.background.letters = Some(Box::pin(async move {
-                let outbox = OfQueue { gateway: &gateway, handle: &handle, topology: &*topology, is_current: false };
-                dead_letters::round(&handle, outbox).await
+            let log = self.log.clone();
+            self.background.dead_letters = Some(Box::pin(async move {
+                let outbox = QueueOutbox { gateway: &gateway, log: &log, topology: &*topology, is_current: false };
+                dead_letters::round(&log, outbox).await
             }));
         }
     }
 
-    pub(super) fn letters_sent(&mut self, round: Round) {
-        self.background.letters = None;
+    pub(super) fn dead_letters_sent(&mut self, round: Round) {
+        self.background.dead_letters = None;
         if round.failed {
-            self.timers.letters_at = Instant::now() + self.timers.letters_pauses.take();
+            self.timers.dead_letters_at = Instant::now() + self.timers.dead_letter_backoff.take();
         } else {
-            self.timers.letters_pauses.reset();
+            self.timers.dead_letter_backoff.reset();
         }
 
         for command in round.commands {
@@ -51,13 +51,13 @@ impl Leader {
         }
         self.timers.sources_checked = Instant::now();
 
-        let image = self.handle.context.image();
-        let raft = self.handle.local.raft();
+        let image = self.log.context.image();
+        let raft = self.log.local.raft();
         let sources = raft.partition(|machine| Vec::from_iter(machine.inbox().sources().map(|(source, _)| source)));
         let mut gone = Vec::new();
         for source in sources.unwrap_or_default() {
             let is_missing = source.group < image.next_group && image.partition_of_group(source.group).is_none();
-            if self.handle.is_missing_for(FORGET, source, is_missing) {
+            if self.log.is_missing_for(FORGET, source, is_missing) {
                 gone.push(source);
             }
         }

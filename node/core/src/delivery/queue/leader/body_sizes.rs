@@ -9,8 +9,8 @@ use model::cursor::ackset::{AckSet, Dispatch};
 use model::planted::{self, Bug};
 use tokio::time::sleep;
 
-use super::{AGAIN, Handle, TURN_MAX};
-use crate::delivery::records::Visible;
+use super::{RETRY_DELAY, ServedLog, TURN_MAX};
+use crate::delivery::records::Visibility;
 use crate::message::body_sizes;
 
 /// Bytes of one read, unless one batch has more.
@@ -24,7 +24,7 @@ struct Measured {
 }
 
 #[derive(Default)]
-pub(super) struct Sizes {
+pub(super) struct BodySizes {
     /// Offsets, each with the bytes of its body and of all before it.
     sums: Vec<(i64, u64)>,
     /// Each unsettled offset below this one is in `sums`.
@@ -34,7 +34,7 @@ pub(super) struct Sizes {
     reading: Option<BoxFuture<'static, Measured>>,
 }
 
-impl Sizes {
+impl BodySizes {
     pub(super) fn new(cursor: &AckSet) -> Self {
         Self { upto: cursor.state().floor, backlog_end: cursor.state().next, ..Self::default() }
     }
@@ -46,7 +46,7 @@ impl Sizes {
     }
 
     /// Starts to read the next messages, unless a read is under way.
-    pub(super) fn measure(&mut self, handle: &Arc<Handle>, cursor: &AckSet) {
+    pub(super) fn measure(&mut self, log: &Arc<ServedLog>, cursor: &AckSet) {
         let next = cursor.state().next;
         if self.reading.is_some() || self.upto >= next {
             return;
@@ -57,7 +57,7 @@ impl Sizes {
         if offsets.is_empty() {
             self.upto = next;
         } else {
-            self.reading = Some(Box::pin(read(handle.clone(), offsets)));
+            self.reading = Some(Box::pin(read(log.clone(), offsets)));
         }
     }
 
@@ -130,11 +130,10 @@ impl Sizes {
 }
 
 /// Measures the first of these ascending offsets, and as many more as one read holds.
-async fn read(handle: Arc<Handle>, offsets: Vec<i64>) -> Measured {
-    let Ok(found) =
-        handle.context.records().records_among(Visible::Unaborted, &handle.local, &offsets, READ_BYTES).await
+async fn read(log: Arc<ServedLog>, offsets: Vec<i64>) -> Measured {
+    let Ok(found) = log.context.records().records_among(Visibility::Unaborted, &log.local, &offsets, READ_BYTES).await
     else {
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
         return Measured { bodies: Vec::new(), upto: offsets[0] };
     };
 
@@ -168,7 +167,7 @@ mod tests {
         }
         let mut dispatch = Dispatch::default();
         dispatch.take(COUNT - 2);
-        let mut sizes = Sizes { upto: COUNT, ..Sizes::default() };
+        let mut sizes = BodySizes { upto: COUNT, ..BodySizes::default() };
         sizes.add((0..COUNT).map(|offset| (offset, offset as u64 + 1)).collect());
 
         for remembered in [COUNT as usize, 4] {

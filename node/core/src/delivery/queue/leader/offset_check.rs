@@ -12,8 +12,8 @@ use model::planted::{self, Bug};
 use storage::codec;
 use tokio::time::sleep;
 
-use super::{AGAIN, CURSOR, Handle, Leader, TURN_MAX, pending};
-use crate::delivery::records::Visible;
+use super::{CURSOR, Leader, RETRY_DELAY, ServedLog, TURN_MAX, pending};
+use crate::delivery::records::Visibility;
 
 /// Bytes of committed batches that one check reads, unless one batch has more.
 const READ_BYTES: usize = 4 << 20;
@@ -29,7 +29,7 @@ struct LogEnds {
 }
 
 #[derive(Default)]
-pub(super) struct Checked {
+pub(super) struct OffsetCheck {
     /// Every unsettled offset below this one is a message.
     upto: i64,
     /// The end of the markers at the takeover, or after the last seek. Apply settles a marker when it is appended, but
@@ -39,7 +39,7 @@ pub(super) struct Checked {
     checking: Option<BoxFuture<'static, i64>>,
 }
 
-impl Checked {
+impl OffsetCheck {
     /// Passes the offsets that are surely messages, and returns those to check next.
     fn advance(&mut self, cursor: &AckSet, ends: LogEnds) -> Vec<i64> {
         let old_markers = *self.old_markers.get_or_insert(ends.markers);
@@ -93,7 +93,7 @@ impl Leader {
             let ends = LogEnds { last_stable, markers: machine.markers_end(), aborted: machine.aborted_end() };
             let offsets = checked.advance(cursor, ends);
             if !offsets.is_empty() {
-                checked.checking = Some(Box::pin(check(self.handle.clone(), offsets)));
+                checked.checking = Some(Box::pin(check(self.log.clone(), offsets)));
             }
         }
         self.deliveries.dispatch().end_at(checked.upto);
@@ -101,24 +101,24 @@ impl Leader {
 }
 
 /// Checks the first of these ascending offsets, and as many more as one read holds. Returns the offset after them.
-async fn check(handle: Arc<Handle>, offsets: Vec<i64>) -> i64 {
-    if let Some(upto) = settle_missing(&handle, &offsets).await {
+async fn check(log: Arc<ServedLog>, offsets: Vec<i64>) -> i64 {
+    if let Some(upto) = settle_missing(&log, &offsets).await {
         return upto.min(offsets[offsets.len() - 1] + 1);
     }
-    sleep(AGAIN).await;
+    sleep(RETRY_DELAY).await;
     offsets[0]
 }
 
 /// Returns the first offset that was not read, once the missing ones before it are settled.
-async fn settle_missing(handle: &Handle, offsets: &[i64]) -> Option<i64> {
+async fn settle_missing(log: &ServedLog, offsets: &[i64]) -> Option<i64> {
     let located =
-        handle.context.records().stored_batches(Visible::Committed, &handle.local, offsets, READ_BYTES).await.ok()?;
+        log.context.records().stored_batches(Visibility::Committed, &log.local, offsets, READ_BYTES).await.ok()?;
     if !located.missing.is_empty() {
         let ranges = Ranges::of(located.missing.iter().map(|offset| (*offset, offset + 1)));
         let command = Command::Settle(vec![Settlement { verdict: Verdict::Accept, ranges }]);
         let body = codec::encode(&Batch(vec![CursorCommand::Run { cursor: CURSOR, command }]));
-        let payload = Payload::command(Tag::CursorBatch, handle.context.clock().now().earliest_ms, body);
-        pending::commit(handle.local.raft().clone(), payload).await.ok()?;
+        let payload = Payload::command(Tag::CursorBatch, log.context.clock().now().earliest_ms, body);
+        pending::commit(log.local.raft().clone(), payload).await.ok()?;
     }
     Some(located.upto)
 }
@@ -134,7 +134,7 @@ mod tests {
 
     /// The offsets to check, and where the messages end meanwhile.
     fn advance(
-        checked: &mut Checked,
+        checked: &mut OffsetCheck,
         cursor: &AckSet,
         last_stable: i64,
         markers: i64,
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn only_an_abort_makes_a_running_leader_read() {
         let mut cursor = published(9);
-        let mut checked = Checked::default();
+        let mut checked = OffsetCheck::default();
         assert_eq!(advance(&mut checked, &cursor, 2, 0, 0), (vec![], 2), "a transaction is open");
         accept(&mut cursor, 4, 5);
         assert_eq!(advance(&mut checked, &cursor, 5, 5, 0), (vec![], 5), "it has committed");
@@ -161,7 +161,7 @@ mod tests {
     fn old_markers_are_looked_for_after_a_takeover_and_after_a_seek() {
         let mut cursor = published(6);
         accept(&mut cursor, 0, 1);
-        let mut checked = Checked::default();
+        let mut checked = OffsetCheck::default();
         assert_eq!(advance(&mut checked, &cursor, 6, 3, 0), (vec![1, 2], 1));
         accept(&mut cursor, 1, 6);
         assert_eq!(advance(&mut checked, &cursor, 6, 6, 0), (vec![], 6));

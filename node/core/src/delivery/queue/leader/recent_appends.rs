@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::gateway::LEADER_TIMEOUT;
-use crate::delivery::records::Visible;
+use crate::delivery::records::Visibility;
 use crate::router::LocalPartition;
 
 /// Records that are read in all, and in one read.
@@ -43,7 +43,7 @@ impl Mark {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentAppends {
     marks: BTreeMap<Mark, Position>,
     until: Option<Instant>,
     /// The offsets of the tail that are not read.
@@ -52,7 +52,7 @@ pub(crate) struct Recent {
     known_from: i64,
 }
 
-impl Recent {
+impl RecentAppends {
     /// For a log whose records all have deduplication keys, which outlast the records: what those say of these resent
     /// batches and their keys.
     pub(super) fn of_keys(machine: &PartitionMachine, resent: &[(&[u8], u128)]) -> Self {
@@ -106,7 +106,7 @@ impl Recent {
             while next < end {
                 let offsets: Vec<i64> = (next..end).collect();
                 // A message may lie behind an open transaction, and a marker is no deleted record.
-                let Ok(found) = context.records().records_among(Visible::All, &local, &offsets, READ_BYTES).await
+                let Ok(found) = context.records().records_among(Visibility::All, &local, &offsets, READ_BYTES).await
                 else {
                     return Self { unread: Range::default(), known_from: self.known_from.max(end), ..self };
                 };
@@ -139,7 +139,7 @@ pub(crate) fn is_marked(batch: &[u8]) -> bool {
 }
 
 /// Reads the part of the log's tail that is young enough to be resent, by this node's clock.
-pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> Recent {
+pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> RecentAppends {
     let patience_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
     let oldest_ms = context.clock().wall_ms().saturating_sub(patience_ms + CLOCKS_DIFFER_MS);
     let tail = local.raft().partition(|machine| {
@@ -149,12 +149,12 @@ pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -
     let (unread, has_young) = tail.unwrap_or_default();
 
     let until = Some(Instant::now() + LEADER_TIMEOUT + Duration::from_secs(5));
-    let recent = Recent { marks: BTreeMap::new(), until, known_from: unread.start, unread };
+    let recent = RecentAppends { marks: BTreeMap::new(), until, known_from: unread.start, unread };
     if has_young { recent.read_back(context, local, oldest_ms).await } else { recent }
 }
 
 /// Waits for the read of the log's tail. Stays pending if no read is in flight.
-pub(crate) async fn was_read(reading: &mut Option<BoxFuture<'static, Recent>>) -> Recent {
+pub(crate) async fn was_read(reading: &mut Option<BoxFuture<'static, RecentAppends>>) -> RecentAppends {
     let Some(under_way) = reading else { return std::future::pending().await };
     let recent = under_way.await;
     *reading = None;
@@ -172,7 +172,7 @@ mod tests {
         let marked = |timestamp, number| {
             sample_batch(&BatchFacts { producer_epoch: 3, base_sequence: number, ..sample_facts(1, timestamp) }, 9)
         };
-        let mut recent = Recent { until: Some(Instant::now() + LEADER_TIMEOUT), ..Recent::default() };
+        let mut recent = RecentAppends { until: Some(Instant::now() + LEADER_TIMEOUT), ..RecentAppends::default() };
         let unmarked = sample_batch(&sample_facts(1, 5), 9);
         let position = Position { offset: 3, id: model::stream::Id { ms: 5, seq: 4 } };
         for batch in [marked(5, 7), unmarked.clone()] {
@@ -190,10 +190,10 @@ mod tests {
 
     #[test]
     fn the_tail_is_partial_until_its_oldest_records_are_read() {
-        let mut recent = Recent { unread: 7..10 + READ_MAX, ..Recent::default() };
+        let mut recent = RecentAppends { unread: 7..10 + READ_MAX, ..RecentAppends::default() };
         assert_eq!((recent.next_read(), recent.is_partial()), (Some(10..10 + READ_MAX), true));
         assert_eq!((recent.next_read(), recent.is_partial()), (Some(7..10), false));
         assert_eq!(recent.next_read(), None);
-        assert!(!Recent::default().is_partial(), "a leader that has forgotten the marks takes every message");
+        assert!(!RecentAppends::default().is_partial(), "a leader that has forgotten the marks takes every message");
     }
 }

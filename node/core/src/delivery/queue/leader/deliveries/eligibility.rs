@@ -10,10 +10,10 @@ use model::cursor::ackset::ConsumerId;
 use model::planted::{self, Bug};
 
 use super::{Consumer, Deliveries, Now};
-use crate::delivery::queue::standing::Place;
+use crate::delivery::queue::sync_state::Rank;
 
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct Eligibility {
     /// `x-single-active-consumer`.
     is_single: bool,
     /// A higher `x-priority` goes first, as in RabbitMQ's quorum queues.
@@ -21,14 +21,14 @@ pub(super) struct Line {
     /// The queue has a consumer timeout.
     pub(super) times_out: bool,
     pub(super) active: Option<ConsumerId>,
-    last_place: Place,
+    last_rank: Rank,
     /// The timed-out deliveries that each late consumer has yet to answer.
     late: BTreeMap<ConsumerId, BTreeSet<i64>>,
     /// The consumers whose answers a quota delays, and which therefore cannot become late.
     pub(super) renewing: BTreeSet<ConsumerId>,
 }
 
-impl Line {
+impl Eligibility {
     pub(super) fn new(rules: &Arguments) -> Self {
         Self {
             is_single: rules.single_active_consumer,
@@ -39,10 +39,10 @@ impl Line {
     }
 
     /// The place of a consumer that had `before`, or else the last one.
-    pub(super) fn place(&mut self, before: Option<Place>) -> Place {
-        let place = before.unwrap_or(self.last_place.saturating_add(1));
-        self.last_place = self.last_place.max(place);
-        place
+    pub(super) fn rank(&mut self, before: Option<Rank>) -> Rank {
+        let rank = before.unwrap_or(self.last_rank.saturating_add(1));
+        self.last_rank = self.last_rank.max(rank);
+        rank
     }
 
     pub(super) fn serves(&self, id: ConsumerId) -> bool {
@@ -54,7 +54,7 @@ impl Line {
     }
 
     /// Changes what a late consumer has yet to answer. Returns whether that ends its lateness.
-    pub(super) fn keep_late(&mut self, id: ConsumerId, change: impl FnOnce(&mut BTreeSet<i64>)) -> bool {
+    pub(super) fn update_late(&mut self, id: ConsumerId, change: impl FnOnce(&mut BTreeSet<i64>)) -> bool {
         let Some(late) = self.late.get_mut(&id) else { return false };
         change(late);
         late.is_empty() && self.late.remove(&id).is_some()
@@ -67,7 +67,7 @@ impl Line {
         let candidates = consumers.iter().filter(|(id, consumer)| !consumer.gets && !self.late.contains_key(id));
         let first = candidates.min_by_key(|(_, consumer)| {
             let priority = if self.heeds_priority { consumer.priority } else { 0 };
-            (Reverse(priority), consumer.place)
+            (Reverse(priority), consumer.rank)
         });
         self.active = first.map(|(id, _)| *id);
     }
@@ -76,31 +76,31 @@ impl Line {
 impl Deliveries {
     /// Whether the single active consumer must wait, because the one before it still holds messages.
     pub(super) fn hands_over(&self) -> bool {
-        let Some(active) = self.line.active else { return false };
+        let Some(active) = self.eligibility.active else { return false };
         self.consumers.iter().any(|(id, other)| *id != active && !other.gets && self.dispatch.count_of(*id) > 0)
     }
 
     /// Passes a consumer over until it answers this delivery, and sends it to the end of the line.
     pub(super) fn mark_late(&mut self, id: ConsumerId, offset: i64) {
         let Some(consumer) = self.consumers.get_mut(&id).filter(|_| !planted::is(Bug::HungConsumerFed)) else { return };
-        if !self.line.late.contains_key(&id) {
-            consumer.place = self.line.place(None);
+        if !self.eligibility.late.contains_key(&id) {
+            consumer.rank = self.eligibility.rank(None);
         }
-        self.line.late.entry(id).or_default().insert(offset);
+        self.eligibility.late.entry(id).or_default().insert(offset);
     }
 
     /// Notes whether a quota delays the consumer's answers. Its timeouts start anew when that ends.
     pub(super) fn set_renewing(&mut self, id: ConsumerId, renews: bool, deadline: i64) {
         if renews {
-            self.line.renewing.insert(id);
-        } else if self.line.renewing.remove(&id) && self.line.times_out {
+            self.eligibility.renewing.insert(id);
+        } else if self.eligibility.renewing.remove(&id) && self.eligibility.times_out {
             self.dispatch.renew(id, deadline);
         }
     }
 
     /// Gives the consumers whose answers a quota delays until `deadline`.
     pub fn renew(&mut self, deadline: i64) {
-        for id in &self.line.renewing {
+        for id in &self.eligibility.renewing {
             self.dispatch.renew(*id, deadline);
         }
     }

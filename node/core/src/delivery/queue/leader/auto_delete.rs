@@ -13,8 +13,8 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::pending::InFlight;
-use super::{AGAIN, Leader, ReplySender};
-use crate::delivery::STRAY;
+use super::{Leader, RETRY_DELAY, ReplySender};
+use crate::delivery::MISSING_QUEUE_TIMEOUT;
 use crate::rpc::queues::Response;
 
 /// The delay after a deletion that the controller has not confirmed.
@@ -32,7 +32,7 @@ impl Leader {
     /// Answers a gateway that reported its consumers.
     pub(super) fn answer_consumers(&mut self, responder: ReplySender, answer: Response) {
         self.usage.had_consumers |= self.deliveries.has_consumers();
-        let spec = &self.handle.queue.spec;
+        let spec = &self.log.queue.spec;
         // An exclusive queue has no next leader.
         if spec.auto_delete && spec.exclusive.is_none() && self.missing_config().is_some() {
             self.pending.answer_after_commit(responder, answer);
@@ -47,7 +47,7 @@ impl Leader {
     /// The delay has no bound, so a declaration cancels the deletion, and the queue waits for a new first consumer.
     pub(super) fn renew(&mut self) -> bool {
         self.timers.used = Instant::now();
-        if !self.handle.queue.spec.auto_delete || self.deliveries.has_consumers() {
+        if !self.log.queue.spec.auto_delete || self.deliveries.has_consumers() {
             return true;
         }
 
@@ -67,8 +67,8 @@ impl Leader {
 
         // A topic that outlives the queue may pass its cursor on to a new queue, which has had no consumers.
         self.usage = Usage { had_consumers: false, ending: true };
-        self.handle.open.store(false, Ordering::Release);
-        self.counting.questions.clear();
+        self.log.open.store(false, Ordering::Release);
+        self.counting.requests.clear();
         self.background.get = None;
 
         // The commit also proves that this node still leads, so the config is proposed even if it is unchanged.
@@ -82,44 +82,47 @@ impl Leader {
             return;
         }
 
-        let context = self.handle.context.clone();
+        let context = self.log.context.clone();
         let topology = self.services.topology.clone();
-        let queue = self.handle.queue.clone();
+        let queue = self.log.queue.clone();
         self.background.deletion = Some(Box::pin(async move {
-            while !context.is_over(&queue) && !topology.delete(queue.clone()).await {
+            while !context.is_deleted(&queue) && !topology.delete(queue.clone()).await {
                 sleep(DELETION_RETRY_DELAY).await;
             }
             // The keeper ends the leader's loop, unless an equal queue takes over the same topic before it looks.
-            while context.is_over(&queue) {
-                sleep(AGAIN).await;
+            while context.is_deleted(&queue) {
+                sleep(RETRY_DELAY).await;
             }
         }));
     }
 
-    /// When to delete the queue, if nothing happens until then. A new leader waits for `STRAY` while a node has not
-    /// reported its consumers.
+    /// When to delete the queue, if nothing happens until then. A new leader waits for `MISSING_QUEUE_TIMEOUT`
+    /// while a node has not reported its consumers.
     pub(super) fn unused_at(&self) -> Option<Instant> {
         if self.usage.ending || self.deliveries.has_consumers() {
             return None;
         }
         let abandoned =
-            if self.handle.queue.spec.auto_delete && self.usage.had_consumers { Some(self.timers.led) } else { None };
-        let expires =
-            self.handle.rules().expires_ms.map(|ms| self.timers.used + Duration::from_millis(ms.unsigned_abs()));
+            if self.log.queue.spec.auto_delete && self.usage.had_consumers { Some(self.timers.led) } else { None };
+        let expires = self.log.rules().expires_ms.map(|ms| self.timers.used + Duration::from_millis(ms.unsigned_abs()));
         let unused = abandoned.into_iter().chain(expires).min()?;
         if !self.discovery.is_over() || self.has_dead_letters() {
             return None;
         }
-        Some(if self.deliveries.has_strays() { unused.max(self.timers.led + STRAY) } else { unused })
+        Some(if self.deliveries.has_silent_nodes() {
+            unused.max(self.timers.led + MISSING_QUEUE_TIMEOUT)
+        } else {
+            unused
+        })
     }
 
     /// Whether dead letters have yet to leave, counting messages whose death is not committed, and those that a
     /// transaction keeps from expiring.
     fn has_dead_letters(&self) -> bool {
         let settles = !self.pending.is_empty() || self.in_flight.is_some() || !self.deferred.is_empty();
-        let has_letters = self.handle.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true);
-        let may_die = settles || self.handle.cursor(|cursor| self.background.checked.hides_some(cursor)) == Some(true);
-        has_letters || (may_die && self.handle.rules().dead_letter_exchange.is_some())
+        let has_letters = self.log.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true);
+        let may_die = settles || self.log.cursor(|cursor| self.background.checked.hides_some(cursor)) == Some(true);
+        has_letters || (may_die && self.log.rules().dead_letter_exchange.is_some())
     }
 }
 

@@ -9,16 +9,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// A consumer's position among those of its queue: the lower, the longer it has waited to be the active one.
-pub(crate) type Place = u64;
+pub(crate) type Rank = u64;
 
 /// The part of the request, by the consumer's number.
-pub(crate) type Standings = BTreeMap<u64, Standing>;
+pub(crate) type SyncStates = BTreeMap<u64, SyncState>;
 /// The part of the response: the consumers of the request that the leader has admitted.
-pub(crate) type Places = BTreeMap<u64, Place>;
+pub(crate) type Ranks = BTreeMap<u64, Rank>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Standing {
+pub(crate) struct SyncState {
     /// No leader has admitted the consumer yet.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) joins: bool,
@@ -26,8 +26,8 @@ pub(crate) struct Standing {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) settles: bool,
     /// The place that a leader gave the consumer.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(crate) place: Option<Place>,
+    #[serde(rename = "place", skip_serializing_if = "is_default")]
+    pub(crate) rank: Option<Rank>,
     /// A quota delays the consumer's answers, so its deliveries must not time out.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) renews: bool,
@@ -50,10 +50,11 @@ mod tests {
 
     #[test]
     fn standings_keep_their_bytes() {
-        let standings = Standings::from([(7, Standing { joins: true, settles: true, place: Some(3), renews: true })]);
-        let parts = to_parts(&standings);
+        let sync_states =
+            SyncStates::from([(7, SyncState { joins: true, settles: true, rank: Some(3), renews: true })]);
+        let parts = to_parts(&sync_states);
         assert!(parts[0].ends_with(br#"{"7":{"joins":true,"settles":true,"place":3,"renews":true}}"#));
-        assert_eq!(from_parts(&parts), Some(standings));
-        assert_eq!(from_parts::<Standings>(&[]), None);
+        assert_eq!(from_parts(&parts), Some(sync_states));
+        assert_eq!(from_parts::<SyncStates>(&[]), None);
     }
 }

@@ -7,29 +7,29 @@ use model::cursor::ackset::keys::Read;
 use model::limits::{KEY_READ_MAX, KEY_WINDOW_MIN};
 use tokio::time::sleep;
 
-use super::{AGAIN, Leader, Now};
-use crate::delivery::key_order::budget::Share;
-use crate::delivery::records::Visible;
+use super::{Leader, Now, RETRY_DELAY};
+use crate::delivery::key_order::budget::WindowBudget;
+use crate::delivery::records::Visibility;
 
 /// How often a window that the node's budget keeps small looks at the budget again.
-pub(super) const BUDGET_CHECK: Duration = Duration::from_millis(500);
+pub(super) const BUDGET_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct LookAhead {
-    share: Share,
-    budget: Budget,
+    budget: WindowBudget,
+    headroom: Headroom,
     /// Gives `None` if the log cannot be read.
     reading: Option<BoxFuture<'static, Option<Read>>>,
 }
 
 /// What a window has heard of the node's budget. Other windows return their shares without telling it.
 #[derive(Default)]
-struct Budget {
+struct Headroom {
     spare: usize,
     /// Only a further turn can find out that the window may grow.
     is_awaited: bool,
 }
 
-impl Budget {
+impl Headroom {
     /// A turn decides by the budget that the turn before has noted, so room that has just come needs another turn.
     fn note(&mut self, window_size: usize, spare: usize) {
         self.is_awaited = window_size >= KEY_WINDOW_MIN && self.spare.min(spare) < KEY_READ_MAX;
@@ -51,15 +51,15 @@ impl Leader {
         if self.deliveries.dispatch().keys().is_none() || self.holds_back() {
             return false;
         }
-        let share = || LookAhead { share: self.handle.key_share(None), budget: Budget::default(), reading: None };
-        let ahead = self.background.ahead.get_or_insert_with(share);
+        let new = || LookAhead { budget: self.log.window_budget(None), headroom: Headroom::default(), reading: None };
+        let ahead = self.background.ahead.get_or_insert_with(new);
         let dispatch = self.deliveries.dispatch();
-        let wanted = self.handle.cursor(|cursor| {
-            ahead.share.exempt(dispatch.keys()?, cursor.due_count());
+        let wanted = self.log.cursor(|cursor| {
+            ahead.budget.exempt(dispatch.keys()?, cursor.due_count());
             let needs_keys = dispatch.needs_keys(cursor, now.wall);
             let end = dispatch.end(cursor);
             let keys = dispatch.keys()?;
-            ahead.share.show(keys, end);
+            ahead.budget.report_full(keys, end);
             needs_keys.then(|| keys.wanted(end, |from| cursor.pinned(from, end)))
         });
         let wanted = wanted.flatten();
@@ -68,14 +68,14 @@ impl Leader {
 
         // The budget changes only here, so that a turn which waits for keys also gets to read them.
         let coming = wanted.as_ref().map_or(0, |wanted| wanted.offsets.len());
-        ahead.budget.note(keys.size(), ahead.share.count(keys.size() + coming));
-        keys.allow(ahead.budget.spare);
-        if let Some((wanted, by)) = wanted.and_then(|wanted| Some((wanted, self.handle.queue.spec.ordered_by()?))) {
-            let handle = self.handle.clone();
+        ahead.headroom.note(keys.size(), ahead.budget.count(keys.size() + coming));
+        keys.allow(ahead.headroom.spare);
+        if let Some((wanted, by)) = wanted.and_then(|wanted| Some((wanted, self.log.queue.spec.ordered_by()?))) {
+            let log = self.log.clone();
             ahead.reading = Some(Box::pin(async move {
-                let read = handle.read_keys(Visible::Committed, &by, wanted).await.ok();
+                let read = log.read_keys(Visibility::Committed, &by, wanted).await.ok();
                 if read.is_none() {
-                    sleep(AGAIN).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 read
             }));
@@ -84,7 +84,7 @@ impl Leader {
     }
 
     pub(super) fn awaits_budget(&self) -> bool {
-        self.background.ahead.as_ref().is_some_and(|ahead| ahead.budget.is_awaited)
+        self.background.ahead.as_ref().is_some_and(|ahead| ahead.headroom.is_awaited)
     }
 
     /// A failed read drops the waiting get, whose gateway asks again.
@@ -119,16 +119,16 @@ mod tests {
         let mut window = Window::default();
         window.learn(Read { keys: (0..upto).map(|offset| (offset, Some(7))).collect(), upto });
 
-        let mut budget = Budget::default();
+        let mut headroom = Headroom::default();
         let turns = [0, KEY_READ_MAX - 1, KEY_READ_MAX, KEY_READ_MAX].map(|spare| {
             let reads = window.can_read(upto + 1);
-            budget.note(window.size(), spare);
-            window.allow(budget.spare);
-            (reads, budget.is_awaited)
+            headroom.note(window.size(), spare);
+            window.allow(headroom.spare);
+            (reads, headroom.is_awaited)
         });
         assert_eq!(turns, [(false, true), (false, true), (false, true), (true, false)]);
 
-        budget.note(KEY_WINDOW_MIN - 1, 0);
-        assert!(!budget.is_awaited, "a small window grows without the budget");
+        headroom.note(KEY_WINDOW_MIN - 1, 0);
+        assert!(!headroom.is_awaited, "a small window grows without the budget");
     }
 }

@@ -8,7 +8,7 @@ use model::cursor::ackset::OffsetSet;
 use crate::rpc::queues::Hold;
 
 #[derive(Default)]
-pub(super) struct Strays {
+pub(super) struct SilentNodes {
     nodes: BTreeSet<NodeId>,
     /// Offsets that the silent nodes may hold.
     taken: OffsetSet,
@@ -16,9 +16,9 @@ pub(super) struct Strays {
     given: OffsetSet,
 }
 
-impl Strays {
+impl SilentNodes {
     /// Records a silent node and the ranges that it may hold.
-    pub(super) fn give_up(&mut self, node: NodeId, held: impl IntoIterator<Item = (i64, i64)>) {
+    pub(super) fn mark_silent(&mut self, node: NodeId, held: impl IntoIterator<Item = (i64, i64)>) {
         self.nodes.insert(node);
         for (from, to) in held {
             self.taken.insert(from, to);

@@ -5,20 +5,20 @@ use model::partition::PartitionMachine;
 use model::stream::ReaderRef;
 
 use super::ReaderLeader;
-use super::roster::Selection;
+use super::table::ReaderFilter;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::rpc::streams::CallError;
 
 /// The records that a reader has yet to get.
-pub(super) struct Unread {
-    pub(super) selection: Arc<Selection>,
+pub(super) struct ReaderBacklog {
+    pub(super) selection: Arc<ReaderFilter>,
     /// The offsets of the last record of each subject, if some lie ahead.
     pub(super) lasts: Arc<[i64]>,
     pub(super) from: i64,
 }
 
-impl Unread {
+impl ReaderBacklog {
     pub(super) fn lasts(&self) -> &[i64] {
         &self.lasts[self.lasts.partition_point(|last| *last < self.from)..]
     }
@@ -39,25 +39,25 @@ impl Unread {
 }
 
 impl ReaderLeader {
-    pub(super) async fn unread(&self, which: &ReaderRef) -> Result<Unread> {
+    pub(super) async fn unread(&self, which: &ReaderRef) -> Result<ReaderBacklog> {
         let known = self.with_reader(which, |live| (live.selection.clone(), live.next()))?;
         let (selection, from) = known.ok_or(CallError::Retry)?;
-        let kept = self.roster().lasts.get(which).cloned();
+        let kept = self.table().lasts.get(which).cloned();
         let lasts: Arc<[i64]> = match kept {
             Some(lasts) => lasts,
             None if from >= selection.lasts_below => Vec::new().into(),
             None => {
                 let lasts = self.index.last_of_subjects(&selection.patterns, selection.lasts_below).await?;
                 let lasts: Arc<[i64]> = lasts.into();
-                self.roster().keep_lasts(which.clone(), lasts.clone());
+                self.table().cache_lasts(which.clone(), lasts.clone());
                 lasts
             }
         };
-        Ok(Unread { selection, lasts, from })
+        Ok(ReaderBacklog { selection, lasts, from })
     }
 
     /// The next offsets, up to `count`, and the offset at which the search goes on.
-    pub(super) async fn first_unread(&self, unread: &Unread, count: usize) -> Result<(Vec<i64>, i64)> {
+    pub(super) async fn first_unread(&self, unread: &ReaderBacklog, count: usize) -> Result<(Vec<i64>, i64)> {
         let (lasts, extent) =
             self.log.machine(|machine| (unread.present_lasts(machine, count), machine.stable_extent()))?;
         if let Some(next) = lasts.last().map(|last| last + 1) {
@@ -68,7 +68,7 @@ impl ReaderLeader {
         Ok((found.offsets, if found.rest.is_empty() { extent.next } else { found.rest.start }))
     }
 
-    pub(super) async fn count_unread(&self, unread: &Unread) -> Result<u64> {
+    pub(super) async fn count_unread(&self, unread: &ReaderBacklog) -> Result<u64> {
         let present = self.log.machine(|machine| unread.present_lasts(machine, PAGE_MAX).len())?;
         let lasts = if present < PAGE_MAX { present } else { unread.lasts().len() };
         Ok(lasts as u64 + self.index.count_to_end(&unread.selection.patterns, unread.rest()).await?)

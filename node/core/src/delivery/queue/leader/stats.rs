@@ -35,7 +35,7 @@ const RATE_OVER: Duration = Duration::from_secs(5);
 
 /// The statistics that only the loop knows, as of its last turn.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Shown {
+pub(crate) struct LeaderStats {
     /// Unacknowledged, or settled and not yet committed.
     pub(crate) taken: u64,
     /// Delivered and not yet acknowledged.
@@ -51,7 +51,7 @@ pub(crate) struct Shown {
     pub(crate) single_active: Option<ConsumerKey>,
 }
 
-impl Shown {
+impl LeaderStats {
     /// Messages in the queue by state. Those that wait for the end of a transaction count as delayed.
     pub(crate) fn counts(&self, cursor: &AckSet, last_stable: i64, now: Now) -> QueueCounts {
         let counts = cursor.counts(now.wall);

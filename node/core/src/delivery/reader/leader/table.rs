@@ -22,7 +22,7 @@ const LASTS_MAX: usize = 2 << 20;
 pub(crate) const OFFER_PARTS: u8 = 64;
 
 /// Which records a reader gets, and how much of each.
-pub(super) struct Selection {
+pub(super) struct ReaderFilter {
     pub(super) patterns: Vec<String>,
     pub(super) lasts_below: i64,
     pub(super) is_headers_only: bool,
@@ -35,7 +35,7 @@ pub(super) struct Hold {
 }
 
 pub(super) struct LiveReader {
-    pub(super) selection: Arc<Selection>,
+    pub(super) selection: Arc<ReaderFilter>,
     pub(super) sent: Delivered,
     pub(super) committed: Delivered,
     /// No record for the reader lies between `sent` and this offset.
@@ -52,7 +52,7 @@ pub(super) struct LiveReader {
 }
 
 #[derive(Default)]
-pub(super) struct Roster {
+pub(super) struct ReaderTable {
     pub(super) term: u64,
     /// Tells this roster's count of ended readers from another's. Drawn when a gateway first asks.
     pub(super) epoch: Option<u64>,
@@ -75,7 +75,7 @@ impl LiveReader {
         let expires_ms = reader.leases().and_then(|leases| leases.expires_ms);
         let is_headers_only = reader.leases().is_some_and(|leases| leases.is_headers_only());
         Self {
-            selection: Arc::new(Selection { patterns, lasts_below: reader.lasts_below, is_headers_only }),
+            selection: Arc::new(ReaderFilter { patterns, lasts_below: reader.lasts_below, is_headers_only }),
             sent: committed,
             committed,
             skipped_to: 0,
@@ -139,7 +139,7 @@ impl LiveReader {
     }
 }
 
-impl Roster {
+impl ReaderTable {
     pub(super) fn of_term(term: u64) -> Self {
         Self { term, ..Self::default() }
     }
@@ -174,7 +174,7 @@ impl Roster {
         Some(self.ended.range(self.ended.len().checked_sub(newer)?..).cloned().collect())
     }
 
-    pub(super) fn keep_lasts(&mut self, which: ReaderRef, lasts: Arc<[i64]>) {
+    pub(super) fn cache_lasts(&mut self, which: ReaderRef, lasts: Arc<[i64]>) {
         if self.lasts_entered + lasts.len() > LASTS_MAX {
             self.lasts.clear();
             self.lasts_entered = 0;
