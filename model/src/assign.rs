@@ -10,7 +10,7 @@ use crate::ids::{PartitionIndex, TopicId};
 
 /// A partition, named by its topic's id: a topic that is recreated under the same name is a different topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Spot {
+pub struct TopicPartition {
     pub topic: TopicId,
     pub partition: PartitionIndex,
 }
@@ -34,11 +34,11 @@ pub struct Case<'a> {
     /// How many partitions each topic has.
     pub topics: &'a BTreeMap<TopicId, i32>,
     /// The current owners. Partitions that have not reached their target member yet are moved first.
-    pub owners: &'a BTreeMap<Spot, String>,
+    pub owners: &'a BTreeMap<TopicPartition, String>,
 }
 
 /// Each member's partitions; every member has an entry.
-pub type Assignment = BTreeMap<String, BTreeSet<Spot>>;
+pub type Assignment = BTreeMap<String, BTreeSet<TopicPartition>>;
 
 impl Assignor {
     /// The assignor that a consumer asks for by this name.
@@ -74,9 +74,12 @@ impl Case<'_> {
         self.members.iter().filter(move |(_, topics)| topics.contains(&topic)).map(|(member, _)| *member)
     }
 
-    fn spots(&self) -> impl Iterator<Item = Spot> {
-        let spot = |topic: TopicId, partition| Spot { topic, partition: PartitionIndex(partition) };
-        self.topics.iter().flat_map(move |(topic, count)| (0..*count).map(move |partition| spot(*topic, partition)))
+    fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        let topic_partition =
+            |topic: TopicId, partition| TopicPartition { topic, partition: PartitionIndex(partition) };
+        self.topics
+            .iter()
+            .flat_map(move |(topic, count)| (0..*count).map(move |partition| topic_partition(*topic, partition)))
     }
 }
 
@@ -90,7 +93,7 @@ fn range(case: &Case<'_>) -> Assignment {
             // The first `count % members` members get one more partition.
             let begin = |place: usize| count / members.len() * place + place.min(count % members.len());
             let run = (begin(place)..begin(place + 1))
-                .map(|partition| Spot { topic: *topic, partition: PartitionIndex(partition as i32) });
+                .map(|partition| TopicPartition { topic: *topic, partition: PartitionIndex(partition as i32) });
             assignment.entry((*member).to_owned()).or_default().extend(run);
         }
     }
@@ -101,16 +104,16 @@ fn range(case: &Case<'_>) -> Assignment {
 struct Member<'a> {
     id: &'a str,
     topics: &'a BTreeSet<TopicId>,
-    has: BTreeSet<Spot>,
+    has: BTreeSet<TopicPartition>,
     /// The partitions that are assigned to the member but that it does not own yet.
-    new: BTreeSet<Spot>,
+    new: BTreeSet<TopicPartition>,
 }
 
 impl Member<'_> {
-    fn give(&mut self, spot: Spot, case: &Case<'_>) {
-        self.has.insert(spot);
-        if case.owners.get(&spot).is_none_or(|owner| owner != self.id) {
-            self.new.insert(spot);
+    fn give(&mut self, topic_partition: TopicPartition, case: &Case<'_>) {
+        self.has.insert(topic_partition);
+        if case.owners.get(&topic_partition).is_none_or(|owner| owner != self.id) {
+            self.new.insert(topic_partition);
         }
     }
 }
@@ -125,18 +128,18 @@ struct Loads<'a> {
 }
 
 impl Loads<'_> {
-    fn give(&mut self, place: usize, spot: Spot) {
+    fn give(&mut self, place: usize, topic_partition: TopicPartition) {
         let member = &mut self.members[place];
         self.order.remove(&(member.has.len(), place));
-        member.give(spot, self.case);
+        member.give(topic_partition, self.case);
         self.order.insert((member.has.len(), place));
     }
 
-    fn take(&mut self, place: usize, spot: Spot) {
+    fn take(&mut self, place: usize, topic_partition: TopicPartition) {
         let member = &mut self.members[place];
         self.order.remove(&(member.has.len(), place));
-        member.has.remove(&spot);
-        member.new.remove(&spot);
+        member.has.remove(&topic_partition);
+        member.new.remove(&topic_partition);
         self.order.insert((member.has.len(), place));
     }
 
@@ -145,44 +148,49 @@ impl Loads<'_> {
     }
 
     /// A partition of `member`, and the index of a member that may take it and has at least two partitions fewer.
-    fn relief(&self, member: &Member<'_>) -> Option<(Spot, usize)> {
-        let read = member.has.iter().rev().filter(|spot| !member.new.contains(spot));
+    fn relief(&self, member: &Member<'_>) -> Option<(TopicPartition, usize)> {
+        let read = member.has.iter().rev().filter(|topic_partition| !member.new.contains(topic_partition));
         let mut asked = None;
-        let one_a_topic =
-            member.new.iter().rev().chain(read).filter(|spot| asked.replace(spot.topic) != Some(spot.topic));
-        let mut others = one_a_topic.filter_map(|spot| Some((*spot, self.least_loaded(spot.topic)?)));
+        let one_a_topic = member
+            .new
+            .iter()
+            .rev()
+            .chain(read)
+            .filter(|topic_partition| asked.replace(topic_partition.topic) != Some(topic_partition.topic));
+        let mut others = one_a_topic
+            .filter_map(|topic_partition| Some((*topic_partition, self.least_loaded(topic_partition.topic)?)));
         others.find(|(_, other)| self.members[*other].has.len() + 2 <= member.has.len())
     }
 
-    fn next_move(&self) -> Option<(usize, Spot, usize)> {
+    fn next_move(&self) -> Option<(usize, TopicPartition, usize)> {
         let (least, _) = self.order.first()?;
         self.order.iter().rev().take_while(|(load, _)| least + 2 <= *load).find_map(|(_, from)| {
-            let (spot, to) = self.relief(&self.members[*from])?;
-            Some((*from, spot, to))
+            let (topic_partition, to) = self.relief(&self.members[*from])?;
+            Some((*from, topic_partition, to))
         })
     }
 
     /// Moves partitions from the most loaded member first. Each move lowers the sum of squared loads, so the loop ends.
     fn balance(&mut self) {
-        while let Some((from, spot, to)) = self.next_move() {
-            self.take(from, spot);
-            self.give(to, spot);
+        while let Some((from, topic_partition, to)) = self.next_move() {
+            self.take(from, topic_partition);
+            self.give(to, topic_partition);
         }
     }
 }
 
 fn uniform(case: &Case<'_>, before: &Assignment) -> Assignment {
     let mut members = Vec::with_capacity(case.members.len());
-    let mut free: BTreeSet<Spot> = case.spots().collect();
+    let mut free: BTreeSet<TopicPartition> = case.topic_partitions().collect();
     // Both maps are in order of id, so one walk pairs them.
     let mut before = before.iter().peekable();
     for (id, topics) in &case.members {
         let mut member = Member { id, topics, has: BTreeSet::new(), new: BTreeSet::new() };
         while before.next_if(|(gone, _)| gone.as_str() < *id).is_some() {}
-        if let Some((_, spots)) = before.next_if(|(known, _)| known == id) {
-            for spot in spots {
-                if topics.contains(&spot.topic) && free.remove(spot) {
-                    member.give(*spot, case);
+        if let Some((_, topic_partitions)) = before.next_if(|(known, _)| known == id) {
+            for topic_partition in topic_partitions {
+                if topics.contains(&topic_partition.topic) && free.remove(topic_partition) {
+                    member.give(*topic_partition, case);
                 }
             }
         }
@@ -190,9 +198,9 @@ fn uniform(case: &Case<'_>, before: &Assignment) -> Assignment {
     }
     let order = members.iter().enumerate().map(|(place, member)| (member.has.len(), place)).collect();
     let mut loads = Loads { case, members, order };
-    for spot in free {
-        if let Some(place) = loads.least_loaded(spot.topic) {
-            loads.give(place, spot);
+    for topic_partition in free {
+        if let Some(place) = loads.least_loaded(topic_partition.topic) {
+            loads.give(place, topic_partition);
         }
     }
     loads.balance();
@@ -202,33 +210,39 @@ fn uniform(case: &Case<'_>, before: &Assignment) -> Assignment {
 fn simple(case: &Case<'_>, before: &Assignment) -> Assignment {
     let mut assignment = uniform(case, before);
     // By partition, the members that read it besides the one that `uniform` has chosen.
-    let mut sharers: BTreeMap<Spot, usize> = case.spots().map(|spot| (spot, 0)).collect();
+    let mut sharers: BTreeMap<TopicPartition, usize> =
+        case.topic_partitions().map(|topic_partition| (topic_partition, 0)).collect();
     let mut idle = Vec::new();
-    for ((id, spots), topics) in assignment.iter_mut().zip(case.members.values()) {
-        if spots.is_empty() {
-            let is_wanted = |spot: &Spot| topics.contains(&spot.topic) && sharers.contains_key(spot);
+    for ((id, topic_partitions), topics) in assignment.iter_mut().zip(case.members.values()) {
+        if topic_partitions.is_empty() {
+            let is_wanted = |topic_partition: &TopicPartition| {
+                topics.contains(&topic_partition.topic) && sharers.contains_key(topic_partition)
+            };
             let kept = before.get(id).into_iter().flatten().copied().find(is_wanted);
-            if let Some(spot) = kept {
-                *sharers.entry(spot).or_default() += 1;
+            if let Some(topic_partition) = kept {
+                *sharers.entry(topic_partition).or_default() += 1;
             }
-            idle.push((kept, *topics, spots));
+            idle.push((kept, *topics, topic_partitions));
         }
     }
 
     // Those that have kept nothing come first, since they may fill a gap without a move.
     idle.sort_by_key(|(kept, ..)| kept.is_some());
-    for (kept, topics, spots) in idle {
-        if let Some(count) = kept.and_then(|spot| sharers.get_mut(&spot)) {
+    for (kept, topics, topic_partitions) in idle {
+        if let Some(count) = kept.and_then(|topic_partition| sharers.get_mut(&topic_partition)) {
             *count -= 1;
         }
         let of_topic = |topic: &TopicId| {
-            let spot = |partition| Spot { topic: *topic, partition: PartitionIndex(partition) };
-            sharers.range(spot(0)..=spot(i32::MAX))
+            let topic_partition = |partition| TopicPartition { topic: *topic, partition: PartitionIndex(partition) };
+            sharers.range(topic_partition(0)..=topic_partition(i32::MAX))
         };
-        let least = topics.iter().flat_map(of_topic).min_by_key(|(spot, count)| (**count, Some(**spot) != kept));
-        let Some((&spot, _)) = least else { continue };
-        *sharers.entry(spot).or_default() += 1;
-        spots.insert(spot);
+        let least = topics
+            .iter()
+            .flat_map(of_topic)
+            .min_by_key(|(topic_partition, count)| (**count, Some(**topic_partition) != kept));
+        let Some((&topic_partition, _)) = least else { continue };
+        *sharers.entry(topic_partition).or_default() += 1;
+        topic_partitions.insert(topic_partition);
     }
     assignment
 }
@@ -262,7 +276,7 @@ mod tests {
     }
 
     fn case<'a>(subscribed: &'a BTreeMap<String, BTreeSet<TopicId>>, topics: &'a BTreeMap<TopicId, i32>) -> Case<'a> {
-        static NOBODY: BTreeMap<Spot, String> = BTreeMap::new();
+        static NOBODY: BTreeMap<TopicPartition, String> = BTreeMap::new();
         Case {
             owners: &NOBODY,
             members: subscribed.iter().map(|(member, topics)| (member.as_str(), topics)).collect(),
@@ -271,15 +285,19 @@ mod tests {
     }
 
     fn is_right(case: &Case<'_>, assignment: &Assignment) -> Result<(), TestCaseError> {
-        let all: Vec<Spot> = assignment.values().flatten().copied().collect();
-        let distinct: BTreeSet<Spot> = all.iter().copied().collect();
+        let all: Vec<TopicPartition> = assignment.values().flatten().copied().collect();
+        let distinct: BTreeSet<TopicPartition> = all.iter().copied().collect();
         prop_assert_eq!(all.len(), distinct.len(), "a partition has two readers");
-        let wanted: BTreeSet<Spot> =
-            case.spots().filter(|spot| case.subscribers(spot.topic).next().is_some()).collect();
+        let wanted: BTreeSet<TopicPartition> = case
+            .topic_partitions()
+            .filter(|topic_partition| case.subscribers(topic_partition.topic).next().is_some())
+            .collect();
         prop_assert_eq!(distinct, wanted);
-        for (member, spots) in assignment {
+        for (member, topic_partitions) in assignment {
             prop_assert!(
-                spots.iter().all(|spot| case.members[member.as_str()].contains(&spot.topic)),
+                topic_partitions
+                    .iter()
+                    .all(|topic_partition| case.members[member.as_str()].contains(&topic_partition.topic)),
                 "not subscribed"
             );
         }
@@ -287,7 +305,12 @@ mod tests {
     }
 
     fn moved(before: &Assignment, after: &Assignment) -> usize {
-        before.iter().map(|(member, spots)| after.get(member).map_or(0, |now| spots.difference(now).count())).sum()
+        before
+            .iter()
+            .map(|(member, topic_partitions)| {
+                after.get(member).map_or(0, |now| topic_partitions.difference(now).count())
+            })
+            .sum()
     }
 
     #[test]
@@ -298,7 +321,7 @@ mod tests {
         let told = |member: &str| {
             assignment[member]
                 .iter()
-                .map(|spot| format!("{}-{}", spot.topic.0[0], spot.partition.0))
+                .map(|topic_partition| format!("{}-{}", topic_partition.topic.0[0], topic_partition.partition.0))
                 .collect::<Vec<_>>()
                 .join(" ")
         };
@@ -319,7 +342,10 @@ mod tests {
         left.remove("m5");
         let after = Assignor::Uniform.assign(&case(&left, &topics), &before);
         let stayed = before.iter().filter(|(member, _)| *member != "m5");
-        assert!(stayed.clone().count() == 11 && stayed.clone().all(|(member, spots)| spots.is_subset(&after[member])));
+        assert!(
+            stayed.clone().count() == 11
+                && stayed.clone().all(|(member, topic_partitions)| topic_partitions.is_subset(&after[member]))
+        );
     }
 
     /// Replicas of different builds apply the same joins, so the plans may change only with a storage level.
@@ -339,12 +365,12 @@ mod tests {
             subscribed.insert(draw(12).to_string(), BTreeSet::from([topic(draw(4)), topic(draw(4))]));
             let topics = counts(&[20, 7, draw(30).into()]);
             plan = Assignor::Uniform.assign(&Case { owners: &owners, ..case(&subscribed, &topics) }, &plan);
-            for (member, spots) in &plan {
-                for spot in spots {
-                    let text = format!("{member} {} {}", spot.topic.0[0], spot.partition.0);
+            for (member, topic_partitions) in &plan {
+                for topic_partition in topic_partitions {
+                    let text = format!("{member} {} {}", topic_partition.topic.0[0], topic_partition.partition.0);
                     digest = text.bytes().fold(digest, |digest, byte| digest.wrapping_mul(31) ^ u64::from(byte));
                     if draw(2) == 0 {
-                        owners.insert(*spot, member.clone());
+                        owners.insert(*topic_partition, member.clone());
                     }
                 }
             }
@@ -377,13 +403,14 @@ mod tests {
                 let case = case(&subscribed, &topics);
                 let after = Assignor::Simple.assign(&case, &before);
                 let loads: Vec<usize> = after.values().map(BTreeSet::len).collect();
-                let readers: Vec<usize> = case.spots().map(|spot| after.values().filter(|spots| spots.contains(&spot)).count()).collect();
+                let readers: Vec<usize> =
+                    case.topic_partitions().map(|one| after.values().filter(|it| it.contains(&one)).count()).collect();
                 for sizes in [loads, readers] {
                     let least = sizes.iter().copied().min().unwrap_or(0);
                     prop_assert!(least >= 1 && sizes.iter().all(|size| *size <= least + 1), "{:?}", after);
                 }
                 prop_assert_eq!(&Assignor::Simple.assign(&case, &after), &after, "nothing changed, so nothing moves");
-                if before.len() >= case.spots().count() && members >= before.len() {
+                if before.len() >= case.topic_partitions().count() && members >= before.len() {
                     prop_assert_eq!(moved(&before, &after), 0, "newcomers only share");
                 }
                 before = after;

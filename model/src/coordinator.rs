@@ -33,7 +33,7 @@ use share::{ShareCommand, ShareGroup, ShareSummary};
 use transaction::{Changed, TransactionCode, TransactionCommand};
 
 use crate::apply::At;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::ids::TopicId;
 use crate::named::Named;
 
@@ -64,7 +64,8 @@ pub enum Command {
     DeleteOffsets {
         group: String,
         /// The offsets, each with the name that members subscribe to.
-        spots: Vec<(Spot, String)>,
+        #[serde(rename = "spots")]
+        topic_partitions: Vec<(TopicPartition, String)>,
     },
     /// Deletes expired offsets (KIP-211), and groups without members and offsets.
     ExpireOffsets(Retention),
@@ -119,7 +120,8 @@ pub struct Part {
     /// The assignment as the leader encoded it.
     pub bytes: Vec<u8>,
     /// The decoded partitions, if `bytes` is a consumer assignment that holds nothing else.
-    pub spots: Option<BTreeSet<Spot>>,
+    #[serde(rename = "spots")]
+    pub topic_partitions: Option<BTreeSet<TopicPartition>>,
 }
 
 /// The reply to the proposer of a command.
@@ -187,7 +189,7 @@ impl Code {
 pub struct Group {
     /// Its members, by the protocol that they speak.
     pub kind: Kind,
-    pub offsets: BTreeMap<Spot, Offset>,
+    pub offsets: BTreeMap<TopicPartition, Offset>,
 }
 
 /// The protocol of a group. An empty classic or consumer group takes the protocol of the next member that joins.
@@ -295,7 +297,9 @@ impl CoordinatorMachine {
             Command::Expire(who) => Reply::Done(self.expire(at, &who)),
             Command::Commit(commit) => Reply::Done(self.commit(at, commit)),
             Command::DeleteGroup(group) => Reply::Done(self.delete_group(&group)),
-            Command::DeleteOffsets { group, spots } => Reply::Each(self.delete_offsets(&group, &spots)),
+            Command::DeleteOffsets { group, topic_partitions } => {
+                Reply::Each(self.delete_offsets(&group, &topic_partitions))
+            }
             Command::ExpireOffsets(retention) => Reply::Forgotten(self.expire_offsets(at, retention)),
             Command::ForgetTopics(topics) => Reply::Forgotten(self.forget_topics(&topics)),
             Command::Beat(beat) => Reply::Beaten(self.beat(at, beat)),

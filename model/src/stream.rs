@@ -51,7 +51,7 @@ pub use command::{
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
-pub(crate) use cursors::Scene;
+pub(crate) use cursors::ApplyContext;
 pub use deadline::{Deadline, DeadlineCommand, Expiring, Renewal, Ttl};
 pub use deletion::TrimPlan;
 pub use ephemeral::Ephemeral;

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::dev::within;
 use crate::{flotilla, ok};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn out(line: &str) -> String {
     ok(&Vec::from_iter(line.split(' ')), "")
@@ -33,7 +33,7 @@ fn every_signal_shows_the_age_of_the_archive_and_misses_its_archiver() {
     let mut servers = Servers::new(3, &[]);
     servers.node(3).environment.insert("FLOTILLA__ARCHIVE__TO", place.path().display().to_string());
     servers.start_all();
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     let admin = servers.node(1).admin();
     let health = || {
         let printed = flotilla(&["cluster", "health", "--admin", &admin.to_string()], "").stdout;
@@ -50,7 +50,7 @@ fn every_signal_shows_the_age_of_the_archive_and_misses_its_archiver() {
     refuses(&format!("archive on --every 9s --admin {admin}"), "from 10s");
 
     out(&format!("archive on --every 1h --admin {admin}"));
-    within(PATIENCE, "a point is stored", || {
+    within(WAIT_TIMEOUT, "a point is stored", || {
         flotilla(&["archive", "now", "--admin", &admin.to_string()], "").status.success()
     });
     let status = out(&format!("archive status --admin {admin}"));
@@ -59,13 +59,13 @@ fn every_signal_shows_the_age_of_the_archive_and_misses_its_archiver() {
     assert!(has_age() && !is_stale() && page("/").contains(">Archive<"));
 
     servers.node(3).kill();
-    within(PATIENCE, "the archiver is missed", is_stale);
+    within(WAIT_TIMEOUT, "the archiver is missed", is_stale);
     let advice = "no running node has an archive location. Start a node that has the setting `archive.to`";
     assert!(health().contains(advice), "{}", health());
     assert!(page("/v1/findings").contains("archive_stale") && page("/").contains("The archive is "));
     refuses(&format!("archive now --admin {admin}"), "set archive.to");
 
-    within(PATIENCE, "the archive is off", || {
+    within(WAIT_TIMEOUT, "the archive is off", || {
         flotilla(&["archive", "off", "--admin", &admin.to_string()], "").status.success()
     });
     assert!(is_silent());

@@ -13,10 +13,10 @@ use crate::context::{said, with};
 use crate::dev::within;
 use crate::{flotilla, ok};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn logged(servers: &mut Servers, id: u32, words: &str) {
-    within(PATIENCE, words, || servers.node(id).said(0).contains(words));
+    within(WAIT_TIMEOUT, words, || servers.node(id).said(0).contains(words));
 }
 
 #[test]
@@ -65,8 +65,8 @@ fn nodes_on_several_loopback_addresses_are_advertised_where_they_listen() {
 
     for asked in hosts {
         let names_both = |text: String| hosts.iter().all(|host| text.contains(&at(host, 0)));
-        within(PATIENCE, "node ls", || names_both(said(&flotilla(&["node", "ls", "--admin", &at(asked, 1)], ""))));
-        within(PATIENCE, "Kafka's metadata", || {
+        within(WAIT_TIMEOUT, "node ls", || names_both(said(&flotilla(&["node", "ls", "--admin", &at(asked, 1)], ""))));
+        within(WAIT_TIMEOUT, "Kafka's metadata", || {
             let listed = said(&Command::new("kcat").args(["-L", "-b", &at(asked, 0)]).output().expect("kcat runs"));
             names_both(listed.lines().filter(|line| line.starts_with("  broker ")).collect())
         });
@@ -80,7 +80,7 @@ fn a_new_data_folder_is_closed_to_other_users_and_an_old_one_keeps_its_mode() {
     std::fs::remove_dir(&servers.node(1).data).expect("an empty folder");
     std::fs::set_permissions(&servers.node(2).data, Permissions::from_mode(0o755)).expect("a folder");
     servers.start_all();
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     assert_eq!([1, 2].map(|id| mode(&servers.node(id).data)), [0o700, 0o755]);
 
     let data = servers.home.path().join("dev");
@@ -92,10 +92,10 @@ fn a_new_data_folder_is_closed_to_other_users_and_an_old_one_keeps_its_mode() {
 fn a_context_outlives_the_node_that_it_names() {
     let mut servers = Servers::new(3, &[]);
     servers.start_all();
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     let file = servers.home.path().join("contexts.toml");
     let run = |line: &str| said(&with(&file, "prod", &line.split(' ').collect::<Vec<_>>()));
-    let shows = |line: &str, words: &str| within(PATIENCE, words, || run(line).contains(words));
+    let shows = |line: &str, words: &str| within(WAIT_TIMEOUT, words, || run(line).contains(words));
     let [first, second] = [1, 2].map(|id| servers.node(id).admin());
     run(&format!("context add prod --bootstrap {} --admin {first}", servers.bootstrap()));
     shows("node drain 3", "has begun");
@@ -116,7 +116,7 @@ fn a_context_outlives_the_node_that_it_names() {
 fn wrong_addresses_and_a_folder_in_use_are_named() {
     let mut servers = Servers::new(1, &["seeds="]);
     servers.start_all();
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     let node = servers.node(1);
     for (address, words) in [
         (node.kafka().to_string(), "The admin port is 9640"),
@@ -149,7 +149,7 @@ fn bash_completes_names_and_values() {
         ("topic produce orders -z zs".to_owned(), "zstd"),
         ("exchange declare events --type fa".to_owned(), "fanout"),
     ] {
-        within(PATIENCE, &line, || {
+        within(WAIT_TIMEOUT, &line, || {
             said(&harness::feed(Command::new("bash").args(["-c", TAB]).arg(binary()).arg(&line), "")).trim()
                 == completed
         });

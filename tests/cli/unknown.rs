@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::dev::within;
 use crate::shell::Shell;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn shows(admin: SocketAddr, path: &str, words: &str) {
-    within(PATIENCE, &format!("{path} shows {words}"), || http::ask(admin, path).1.contains(words));
+    within(WAIT_TIMEOUT, &format!("{path} shows {words}"), || http::ask(admin, path).1.contains(words));
 }
 
 fn totals(admin: SocketAddr) -> Value {
@@ -30,7 +30,7 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     sh.out("flotilla queue declare jobs; seq 7 | flotilla topic produce jobs");
     sh.awaits("flotilla leader transfer jobs 0 --to 1", "node 1 leads");
     sh.awaits("flotilla group ls -o json", "\"lag_partial\": false");
-    within(PATIENCE, "all messages are counted", || totals(admin)["messages"] == 7);
+    within(WAIT_TIMEOUT, "all messages are counted", || totals(admin)["messages"] == 7);
 
     sh.cluster.kill(3);
     sh.awaits("flotilla group ls && echo complete", "complete");

@@ -12,7 +12,7 @@ use crate::{together, within};
 const DAY: i64 = 86_400;
 /// Long enough for several retention checks. The first check after a start waits for the other nodes' time.
 const LOOKS: Duration = Duration::from_secs(4);
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[test]
 fn a_clock_that_is_days_ahead_deletes_nothing() {
@@ -21,7 +21,7 @@ fn a_clock_that_is_days_ahead_deletes_nothing() {
     let mut servers = Servers::new(3, &["storage.retention_check=500ms"]);
     clock::turn(&mut servers, &[1], 10 * DAY);
     servers.start_all();
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     let admin = format!("http://{}", servers.nodes[0].admin());
     let bootstrap = servers.bootstrap();
     let flotilla = |arguments: &[&str], input: &str| {
@@ -33,7 +33,7 @@ fn a_clock_that_is_days_ahead_deletes_nothing() {
     };
     flotilla(&["topic", "create", "kept", "--partitions", "1", "--replication", "3"], "").expect("a topic");
     flotilla(&["topic", "produce", "kept"], "one\ntwo\nthree\n").expect("three records");
-    within(PATIENCE, || flotilla(&["leader", "transfer", "kept", "0", "--to", "1"], ""));
+    within(WAIT_TIMEOUT, || flotilla(&["leader", "transfer", "kept", "0", "--to", "1"], ""));
     sleep(LOOKS);
     let replicas = flotilla(&["partition", "describe", "kept", "0", "-o", "json"], "").expect("a list of the replicas");
     let replicas: Vec<Value> = serde_json::from_str(&replicas).expect("JSON");

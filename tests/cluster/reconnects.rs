@@ -15,7 +15,7 @@ const THREADS: usize = 50;
 /// How often each client reconnects, once a second.
 const WAVES: u32 = 3;
 const WAVE: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_WITHIN: Duration = Duration::from_secs(20);
 
 #[test]
@@ -38,7 +38,7 @@ fn a_thousand_clients_that_reconnect_at_once_are_served() {
         });
         let took = started.elapsed();
         println!("wave {wave}: {CLIENTS} clients back after {} ms", took.as_millis());
-        assert!(took < PATIENCE, "a client waited for {took:?}");
+        assert!(took < WAIT_TIMEOUT, "a client waited for {took:?}");
         for admin in &admins {
             within(READY_WITHIN, || match http::get(*admin, "/readyz") {
                 Some((200, _)) => Ok(()),
@@ -56,8 +56,8 @@ fn a_thousand_clients_that_reconnect_at_once_are_served() {
 /// Connects and asks which versions the node speaks (ApiVersions 0, correlation id 7, no client id).
 fn client(address: SocketAddr) -> TcpStream {
     const QUESTION: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE).expect("the node accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a limit");
+    let mut stream = TcpStream::connect_timeout(&address, WAIT_TIMEOUT).expect("the node accepts");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a limit");
     stream.write_all(&QUESTION).expect("the node reads");
     let mut head = [0; 10];
     stream.read_exact(&mut head).expect("the node answers");

@@ -25,7 +25,7 @@ const EARLIER_COMMITS: [&str; 2] =
 const LEVEL_1_BACKUP: &str = "tests/baseline/backup-format-1.tar.xz";
 const LEVEL_3_BACKUP: &str = "tests/baseline/dcd32d8/backup.tar.xz";
 const READY_WITHIN: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const SECRET: &str = "cluster.secret=sixteen bytes or more";
 /// Automatic balancing would undo the test's leadership transfers.
 const NO_BALANCING: &str = "raft.leader_balance_check=0s";
@@ -94,7 +94,7 @@ fn upgrade_secured_cluster(servers: &mut Servers, old: &Path, level: &str) -> St
     let mut clients = begin(command.args(["app", password.trim()]).arg(save_ca(servers)));
 
     upgrade_twice(servers, old, level, &mut clients, |servers| assert_closed(servers, password.trim()));
-    within(PATIENCE, || has_level(as_owner(&servers.nodes[0], &FINALIZE)?, LEVEL));
+    within(WAIT_TIMEOUT, || has_level(as_owner(&servers.nodes[0], &FINALIZE)?, LEVEL));
     old_binary_is_refused(servers, old, &mut clients);
     assert_closed(servers, password.trim());
 
@@ -112,7 +112,7 @@ fn upgrade_open_cluster(backup: &str, level: &str) {
 
     upgrade_twice(&mut servers, &old, level, &mut clients, |servers| old_scripts_work(servers, &old, "mixed"));
     let admin = servers.nodes[0].admin().to_string();
-    within(PATIENCE, || has_level(run(Command::new(binary()).args(FINALIZE).args(["--admin", &admin]))?, LEVEL));
+    within(WAIT_TIMEOUT, || has_level(run(Command::new(binary()).args(FINALIZE).args(["--admin", &admin]))?, LEVEL));
     old_scripts_work(&servers, &old, "finalized");
     close(&servers, &old, &mut clients);
     old_binary_is_refused(&mut servers, &old, &mut clients);
@@ -212,7 +212,7 @@ fn old_binary_is_refused(servers: &mut Servers, old: &Path, clients: &mut Progra
     await_level(servers.node(2), LEVEL);
     let log = servers.node(2).log_bytes();
     restart_on(servers, 2, old);
-    within(PATIENCE, || {
+    within(WAIT_TIMEOUT, || {
         servers.node(2).ended().ok_or_else(|| format!("the old binary still runs: {}", servers.node(2).said(log)))
     });
     let said = servers.node(2).said(log);
@@ -360,7 +360,7 @@ fn start_from_backup(servers: &mut Servers, release: &Path, backup: &str, level:
     start_on(servers, release);
 
     let setting = format!("storage.version={level}");
-    within(PATIENCE, || as_owner(&servers.nodes[0], &["cluster", "features", "set", &setting]));
+    within(WAIT_TIMEOUT, || as_owner(&servers.nodes[0], &["cluster", "features", "set", &setting]));
     servers.nodes.iter().for_each(|node| await_level(node, level));
 }
 
@@ -381,7 +381,7 @@ fn exchange(servers: &mut Servers, id: u32, release: &Path) {
 }
 
 fn await_level(node: &Server, level: &str) {
-    within(PATIENCE, || has_level(as_owner(node, &["cluster", "features", "ls"])?, level));
+    within(WAIT_TIMEOUT, || has_level(as_owner(node, &["cluster", "features", "ls"])?, level));
 }
 
 /// Returns the output of `cluster features` as the error unless it shows the storage level `wanted`.

@@ -48,8 +48,8 @@ fn nearly(world: &mut World) -> String {
         led_by_small(world, &topic).contains(&partition).then_some(())
     });
     free(world);
-    let patience = format!("{}s", count(15, 5));
-    world.ok(&["topic", "produce", &topic, "-p", &partition, "--timeout", &patience, "-"], "after\n");
+    let timeout = format!("{}s", count(15, 5));
+    world.ok(&["topic", "produce", &topic, "-p", &partition, "--timeout", &timeout, "-"], "after\n");
     world.ok(&["topic", "rm", &topic], "");
     format!("disk of node {SMALL} nearly full: appends refused, reads served")
 }

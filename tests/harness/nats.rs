@@ -13,7 +13,7 @@ use crate::Socket;
 /// Why a connection ended without `-ERR`.
 pub const DROPPED: &str = "closed without a word";
 /// The limit of every read. It only catches hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Numbers the subscriptions and the inboxes of all clients.
 static NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -62,7 +62,7 @@ impl Nats {
     /// A connection on which nothing is sent or read yet.
     pub fn plain(address: SocketAddr) -> Result<Self, String> {
         let socket = TcpStream::connect(address).map_err(|_| DROPPED)?;
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         socket.set_nodelay(true).expect("an option of TCP");
         Ok(Self::over(socket))
     }
@@ -185,7 +185,7 @@ impl Nats {
     fn line(&mut self) -> Result<String, String> {
         let mut line = String::new();
         let read = self.socket.read_line(&mut line);
-        assert!(!read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "no line within {PATIENCE:?}");
+        assert!(!read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "no line within {WAIT_TIMEOUT:?}");
         Ok(line.strip_suffix("\r\n").ok_or(DROPPED)?.to_owned())
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use harness::Socket;
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::site::password_of;
 use crate::tunnel::Tunnel;
 
@@ -27,7 +27,7 @@ pub struct Amqp {
 impl Amqp {
     pub fn plain(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).expect("the AMQP port");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         Self { socket: Box::new(socket) }
     }
 
@@ -156,7 +156,7 @@ impl Amqp {
         let mut bytes = vec![0; count];
         match self.socket.read_exact(&mut bytes) {
             Ok(()) => Ok(bytes),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no frame within {PATIENCE:?}"),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => panic!("no frame within {WAIT_TIMEOUT:?}"),
             Err(_ended) => Err(DROPPED.to_owned()),
         }
     }

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::amqp::{self, Amqp};
 use crate::curl::{NO_ANSWER, Who};
 use crate::site::{OWNER, Site, private_key, text_below};
-use crate::{PATIENCE, assert_has, nats, until};
+use crate::{WAIT_TIMEOUT, assert_has, nats, until};
 
 const OF_CA: &str = "-subj /CN=ca -addext basicConstraints=critical,CA:TRUE";
 const OF_NODE: &str = "-subj /CN=node -addext subjectAltName=IP:127.0.0.1";
@@ -205,7 +205,7 @@ fn a_handshake_has_the_time_that_the_setting_gives() {
     // The AMQP port has a limit of its own, of 10 s.
     let began = Instant::now();
     let mut slow = TcpStream::connect(site.node().amqp()).unwrap();
-    slow.set_read_timeout(Some(PATIENCE)).unwrap();
+    slow.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     slow.write_all(&[0x16, 0x03]).unwrap();
     assert_eq!(slow.read(&mut [0]).unwrap(), 0);
     assert!(began.elapsed() >= Duration::from_secs(11));

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::site::password_of;
 
 /// The status where no response came, such as after a failed TLS handshake.
@@ -101,7 +101,7 @@ impl Who {
         let Call { method, path, body } = call;
         let scheme = if self.0.contains("cacert") { "https" } else { "http" };
         let mut lines = format!("{}url = \"{scheme}://{admin}{path}\"\nrequest = {method}\n", self.0);
-        lines += &format!("noproxy = *\nmax-time = {}\nheader = \"HX-Request: true\"\n", PATIENCE.as_secs());
+        lines += &format!("noproxy = *\nmax-time = {}\nheader = \"HX-Request: true\"\n", WAIT_TIMEOUT.as_secs());
         if !body.is_empty() {
             // The console's forms are the only bodies that are not JSON.
             let kind = if body.starts_with("step=") { "x-www-form-urlencoded" } else { "json" };

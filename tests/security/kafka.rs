@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::site::password_of;
 
 /// SaslHandshake and SaslAuthenticate.
@@ -48,7 +48,7 @@ pub struct Response {
 impl Kafka {
     fn connect(address: SocketAddr) -> Self {
         let socket = TcpStream::connect(address).expect("the Kafka port");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         Self { socket, is_flexible: false }
     }
 

@@ -10,7 +10,7 @@ use harness::redis::{cli, send};
 use serde_json::Value;
 
 use crate::site::{OWNER, Site, password_of};
-use crate::{PATIENCE, assert_has, until};
+use crate::{WAIT_TIMEOUT, assert_has, until};
 
 /// One node with a Redis port, which is ready.
 pub fn site(settings: &[&str]) -> Site {
@@ -29,7 +29,7 @@ pub fn cli_of(site: &Site, user: &str) -> Command {
 /// Logs in by RESP3 and sends the commands, since redis-cli reads no further line after a SUBSCRIBE.
 pub fn subscriber(site: &Site, user: &str, commands: &str) -> TcpStream {
     let mut socket = TcpStream::connect(site.node().redis()).expect("the node listens");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
     let lines = format!("HELLO 3 AUTH {user} {}; {commands}; ", password_of(user)).replace("; ", "\r\n");
     socket.write_all(lines.as_bytes()).expect("sent");
     socket
@@ -118,7 +118,7 @@ fn a_revocation_or_an_operator_ends_blocked_reads_and_queued_commands_are_refuse
     });
 
     let mut till = TcpStream::connect(site.node().redis()).expect("the node listens");
-    till.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    till.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
     till.write_all(b"HELLO 2 AUTH bob password-of-bob SETNAME till\r\nXREAD BLOCK 0 STREAMS feed $\r\n").expect("sent");
     until("the read is blocked", || as_bob("INFO clients").contains("blocked_clients:1"));
     let from = till.local_addr().expect("an address").to_string();

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use harness::{Server, Servers, binary, feed};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use crate::curl::{Answer, Call, Who};
 
 /// The option that makes a command the owner of node 1.
@@ -38,7 +38,7 @@ impl Site {
     pub fn restart(&mut self) {
         self.servers.nodes.iter_mut().for_each(Server::kill);
         self.servers.start_all();
-        self.servers.ready_within(PATIENCE);
+        self.servers.ready_within(WAIT_TIMEOUT);
     }
 
     /// Sets a variable for the next start of every node.

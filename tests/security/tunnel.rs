@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 
 pub struct Tunnel {
     socket: UnixStream,
@@ -18,7 +18,7 @@ impl Tunnel {
     /// `identity` is a file with a certificate and its key.
     pub fn to(address: SocketAddr, ca: &Path, identity: Option<&Path>) -> Self {
         let (socket, theirs) = UnixStream::pair().expect("a pair of sockets");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         let end = || OwnedFd::from(theirs.try_clone().expect("a socket"));
 
         let mut openssl = Command::new("openssl");

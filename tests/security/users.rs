@@ -10,7 +10,7 @@ use crate::amqp::{self, Amqp};
 use crate::curl::Who;
 use crate::kafka::Kafka;
 use crate::site::{Site, password_of};
-use crate::{PATIENCE, assert_has, kafka, nats};
+use crate::{WAIT_TIMEOUT, assert_has, kafka, nats};
 
 /// RabbitMQ's hash of the password `test12`.
 pub const HASH: &str = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
@@ -153,7 +153,7 @@ fn disconnecting_a_user_ends_its_connections_at_every_door_and_leaves_its_rights
     let mut at_nats = nats::enter(node, "ann").unwrap();
     let [mut at_kafka, mut of_bob] = ["ann", "bob"].map(|name| Kafka::log_in(node.kafka(), name));
     let mut at_redis = TcpStream::connect(node.redis()).unwrap();
-    at_redis.set_read_timeout(Some(PATIENCE)).unwrap();
+    at_redis.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     at_redis.write_all(b"AUTH ann password-of-ann\r\n").unwrap();
     at_redis.read_exact(&mut [0; b"+OK\r\n".len()]).unwrap();
     let mut tail = tail_of_ann(&site, node);
@@ -175,7 +175,7 @@ fn disconnecting_a_user_ends_its_connections_at_every_door_and_leaves_its_rights
 /// The console's stream of the new records of `orders`, once it has shown one of bob's.
 pub fn tail_of_ann(site: &Site, node: &Server) -> TcpStream {
     let mut tail = TcpStream::connect(node.admin()).expect("the admin port");
-    tail.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    tail.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
     write!(tail, "GET /console/events?topic=orders HTTP/1.0\r\nAuthorization: Basic {BASIC_OF_ANN}\r\n\r\n").unwrap();
 
     let mut events = String::new();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::{Classic, Code, CoordinatorMachine, Group, Kind, Phase, Who};
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::planted::{self, Bug};
 
 /// An answer, a refusal, or `None`: not yet.
@@ -67,7 +67,7 @@ pub enum Share {
     /// As the group's leader encoded it.
     Bytes(Vec<u8>),
     /// As the coordinator computed it.
-    Spots(BTreeSet<Spot>),
+    Partitions(BTreeSet<TopicPartition>),
 }
 
 impl CoordinatorMachine {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::Code;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::planted::{self, Bug};
 
 /// Where a group is in its rebalance (Kafka's names: PreparingRebalance, CompletingRebalance).
@@ -64,7 +64,7 @@ pub struct Member {
     pub ready: bool,
     /// The partitions that the member may be reading: those it owned at its last join and those assigned since. `None`
     /// if its metadata is not a consumer's, or its assignment holds more than partitions.
-    pub owns: Option<BTreeSet<Spot>>,
+    pub owns: Option<BTreeSet<TopicPartition>>,
 }
 
 /// A group of the classic protocol.

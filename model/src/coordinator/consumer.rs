@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClassicSide, Code, Migration, Who};
 use crate::apply::At;
-use crate::assign::{Assignment, Assignor, Case, Spot};
+use crate::assign::{Assignment, Assignor, Case, TopicPartition};
 use crate::check;
 use crate::ids::TopicId;
 use crate::limits::GROUP_METADATA_BYTES_MAX;
@@ -47,7 +47,7 @@ pub struct Beat {
     /// The partition counts of the subscribed topics.
     pub topics: Vec<(TopicId, i32)>,
     /// The partitions that the member reports as owned.
-    pub owned: Option<BTreeSet<Spot>>,
+    pub owned: Option<BTreeSet<TopicPartition>>,
     /// `group.consumer.max.size` of the proposing coordinator.
     pub members_max: u32,
     /// Set if the member speaks the classic protocol.
@@ -65,7 +65,7 @@ pub struct Beaten {
     pub epoch: i32,
     /// The member's assignment; `None` if it leaves. Every response carries it: after a lost response a client may
     /// repeat the same heartbeat (librdkafka does), and would otherwise miss the change.
-    pub assigned: Option<BTreeSet<Spot>>,
+    pub assigned: Option<BTreeSet<TopicPartition>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,9 +82,9 @@ pub struct ConsumerMember {
     /// The previous epoch, still accepted because a response may have been lost.
     pub epoch_before: i32,
     /// The partitions that the member may read.
-    pub assigned: BTreeSet<Spot>,
+    pub assigned: BTreeSet<TopicPartition>,
     /// The partitions that the member must revoke before it gets more.
-    pub revoking: BTreeSet<Spot>,
+    pub revoking: BTreeSet<TopicPartition>,
     /// Of a member that speaks the classic protocol.
     pub classic: Option<ClassicSide>,
 }
@@ -100,7 +100,7 @@ pub struct Consumer {
     /// The target assignment.
     pub target: Assignment,
     /// The member that may still be reading each partition.
-    pub owners: BTreeMap<Spot, String>,
+    pub owners: BTreeMap<TopicPartition, String>,
     /// When the last member left, the leader's wall clock, ms since 1970.
     pub since_ms: i64,
     /// The group is downgraded when only classic members remain, and at most this many. 0 forbids a downgrade.
@@ -110,8 +110,8 @@ pub struct Consumer {
 /// A member's next step of reconciliation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Move {
-    assigned: BTreeSet<Spot>,
-    revoking: BTreeSet<Spot>,
+    assigned: BTreeSet<TopicPartition>,
+    revoking: BTreeSet<TopicPartition>,
     epoch: i32,
 }
 
@@ -237,7 +237,7 @@ impl Consumer {
     ///
     /// # Errors
     /// `UnknownMemberId`, `FencedInstanceId`, `FencedMemberEpoch`.
-    pub fn current(&self, who: &Who, owned: Option<&BTreeSet<Spot>>) -> Result<&ConsumerMember, Code> {
+    pub fn current(&self, who: &Who, owned: Option<&BTreeSet<TopicPartition>>) -> Result<&ConsumerMember, Code> {
         let member = self.members.get(&who.member).ok_or(Code::UnknownMemberId)?;
         if who.instance.is_some() && who.instance != member.instance {
             return Err(Code::FencedInstanceId);
@@ -331,20 +331,24 @@ impl Consumer {
     }
 
     /// The member's next step, given the partitions that it reports; `None` if it must wait or has reached its target.
-    pub(super) fn next(&self, id: &str, owned: Option<&BTreeSet<Spot>>) -> Option<Move> {
+    pub(super) fn next(&self, id: &str, owned: Option<&BTreeSet<TopicPartition>>) -> Option<Move> {
         let (member, target) = (self.members.get(id)?, self.target.get(id)?);
-        let gave_up = |spots: &BTreeSet<Spot>| owned.is_some_and(|owned| owned.is_disjoint(spots));
+        let gave_up = |topic_partitions: &BTreeSet<TopicPartition>| {
+            owned.is_some_and(|owned| owned.is_disjoint(topic_partitions))
+        };
         if !member.revoking.is_empty() && !gave_up(&member.revoking) {
             return None;
         }
-        let revoking: BTreeSet<Spot> = member.assigned.difference(target).copied().collect();
-        let kept: BTreeSet<Spot> = member.assigned.intersection(target).copied().collect();
+        let revoking: BTreeSet<TopicPartition> = member.assigned.difference(target).copied().collect();
+        let kept: BTreeSet<TopicPartition> = member.assigned.intersection(target).copied().collect();
         if !revoking.is_empty() && !gave_up(&revoking) {
             return Some(Move { assigned: kept, revoking, epoch: member.epoch });
         }
-        let given_up = |spot: &Spot| self.owners.get(spot).is_none_or(|owner| owner == id);
-        let free = |spot: &Spot| given_up(spot) || planted::is(Bug::OwnerNotAwaited);
-        let assigned = kept.into_iter().chain(target.iter().filter(|spot| free(spot)).copied()).collect();
+        let given_up =
+            |topic_partition: &TopicPartition| self.owners.get(topic_partition).is_none_or(|owner| owner == id);
+        let free = |topic_partition: &TopicPartition| given_up(topic_partition) || planted::is(Bug::OwnerNotAwaited);
+        let assigned =
+            kept.into_iter().chain(target.iter().filter(|topic_partition| free(topic_partition)).copied()).collect();
         let next = Move { assigned, revoking: BTreeSet::new(), epoch: self.epoch };
         let is_there = next.assigned == member.assigned && member.revoking.is_empty() && next.epoch == member.epoch;
         (!is_there).then_some(next)
@@ -352,14 +356,14 @@ impl Consumer {
 
     fn go(&mut self, id: &str, next: Move) {
         let Some(member) = self.members.get_mut(id) else { return };
-        for spot in member.assigned.iter().chain(&member.revoking) {
-            self.owners.remove(spot);
+        for topic_partition in member.assigned.iter().chain(&member.revoking) {
+            self.owners.remove(topic_partition);
         }
         let owns = member.subscription.assignor != Some(Assignor::Simple);
-        for spot in next.assigned.iter().chain(&next.revoking).filter(|_| owns) {
-            let before = self.owners.insert(*spot, id.to_owned());
+        for topic_partition in next.assigned.iter().chain(&next.revoking).filter(|_| owns) {
+            let before = self.owners.insert(*topic_partition, id.to_owned());
             let alone = before.is_none() || planted::is(Bug::OwnerNotAwaited);
-            check!(alone, PartitionOwnedOnce, "{spot:?} of {before:?} given to {id}");
+            check!(alone, PartitionOwnedOnce, "{topic_partition:?} of {before:?} given to {id}");
         }
         if member.epoch != next.epoch {
             member.epoch_before = std::mem::replace(&mut member.epoch, next.epoch);

@@ -79,7 +79,7 @@ fn ten_thousand_members_share_a_group_and_a_storm_stays_outside() {
     let assignments = (0..CROWD).map(|member| Part {
         member: format!("m{member}"),
         bytes: member.to_be_bytes().to_vec(),
-        spots: None,
+        topic_partitions: None,
     });
     let assignments = assignments.collect();
     let brings = Sync { who: who(&leader, 1), protocol_type: None, protocol: None, assignments };
@@ -149,9 +149,9 @@ fn a_storm_of_the_consumer_protocol_stays_outside_too() {
     }
     assert!(machine == before, "the storm left something behind");
     let owners = &before.group("g").and_then(Group::consumer).unwrap().owners;
-    assert!(
-        (0..12).all(|index| owners.contains_key(&Spot { topic: TopicId([1; 16]), partition: PartitionIndex(index) }))
-    );
+    assert!((0..12).all(|index| {
+        owners.contains_key(&TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(index) })
+    }));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn the_assignments_of_the_group_leader_are_bounded() {
     assert_eq!(machine.apply(at(0), end_join(0)), OK);
     let before = machine.clone();
     let brings = |bytes: usize| {
-        let part = |member: &str, bytes| Part { member: member.to_owned(), bytes, spots: None };
+        let part = |member: &str, bytes| Part { member: member.to_owned(), bytes, topic_partitions: None };
         let assignments = vec![part("m0", vec![1]), part("gone", vec![7; bytes - 1])];
         Command::Sync(Sync { who: who("m0", 1), protocol_type: None, protocol: None, assignments })
     };
@@ -172,7 +172,7 @@ fn the_assignments_of_the_group_leader_are_bounded() {
 
 /// A commit of offsets of `partitions` partitions, by a client outside of the group.
 fn commit(group: &str, partitions: i32) -> Command {
-    let spot = |index| Spot { topic: TopicId([1; 16]), partition: PartitionIndex(index) };
+    let topic_partition = |index| TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(index) };
     let offset = Offset {
         offset: 1,
         leader_epoch: -1,
@@ -182,7 +182,10 @@ fn commit(group: &str, partitions: i32) -> Command {
         name: "t".to_owned(),
     };
     let who = Who { group: group.to_owned(), generation: -1, ..Who::default() };
-    Command::Commit(Commit { who, offsets: (0..partitions).map(|index| (spot(index), offset.clone())).collect() })
+    Command::Commit(Commit {
+        who,
+        offsets: (0..partitions).map(|index| (topic_partition(index), offset.clone())).collect(),
+    })
 }
 
 #[test]
@@ -204,9 +207,10 @@ fn a_shard_holds_so_many_groups_and_offsets_and_goes_on_with_those() {
     assert_eq!(machine.apply(at(7), commit("a", 3)), OK, "an existing group goes on");
     assert_eq!(machine.apply(at(8), Command::DeleteGroup("b".to_owned())), OK);
     assert_eq!(machine.apply(at(8), bound(2, 5)), OK);
-    let spots = (0..2).map(|index| Spot { topic: TopicId([1; 16]), partition: PartitionIndex(index) });
-    let spots = spots.map(|spot| (spot, "t".to_owned())).collect();
-    let removed = machine.apply(at(8), Command::DeleteOffsets { group: "a".to_owned(), spots });
+    let topic_partitions =
+        (0..2).map(|index| TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(index) });
+    let topic_partitions = topic_partitions.map(|topic_partition| (topic_partition, "t".to_owned())).collect();
+    let removed = machine.apply(at(8), Command::DeleteOffsets { group: "a".to_owned(), topic_partitions });
     assert_eq!(removed, Reply::Each(vec![Ok(()), Ok(())]));
     assert_eq!(machine.apply(at(8), commit("b", 4)), OK, "deleted groups do not count");
     assert_eq!(machine.apply(at(8), commit("b", 5)), full);

@@ -10,7 +10,7 @@ use super::{
     Beat, Classic, Code, Command, Commit, Consumer, ConsumerMember, CoordinatorMachine, Group, Join, Kind, Member,
     Protocol, Who, consumer,
 };
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::ids::TopicId;
 use crate::limits::{GROUP_ID_BYTES_MAX, SHARD_BYTES_LAST, SHARD_BYTES_MAX};
 use crate::named::Named;
@@ -18,7 +18,7 @@ use crate::size::stored;
 use crate::tally::Tally;
 
 /// Bytes of a partition by its topic's id.
-const SPOT_BYTES: usize = 21;
+const TOPIC_PARTITION_BYTES: usize = 21;
 /// Bytes of a group or a member without texts and partitions.
 const FRAME_BYTES: usize = 128;
 /// Bytes of the length of a text.
@@ -105,8 +105,10 @@ impl CoordinatorMachine {
                 ShareChange::ForgetTopic(_) | ShareChange::EndDeletion { .. } => 0,
             },
             Command::Sync(sync) => {
-                let spots = |spots: &Option<BTreeSet<Spot>>| spots.as_ref().map_or(0, BTreeSet::len) * SPOT_BYTES;
-                sync.assignments.iter().map(|part| part.bytes.len() + spots(&part.spots)).sum()
+                let topic_partitions = |topic_partitions: &Option<BTreeSet<TopicPartition>>| {
+                    topic_partitions.as_ref().map_or(0, BTreeSet::len) * TOPIC_PARTITION_BYTES
+                };
+                sync.assignments.iter().map(|part| part.bytes.len() + topic_partitions(&part.topic_partitions)).sum()
             }
             Command::Refresh { group, topics, members } => {
                 let Some(consumer) = self.group(group).and_then(Group::server_assigned) else { return 0 };
@@ -138,9 +140,11 @@ impl CoordinatorMachine {
 
     fn commit_growth(&self, commit: &Commit) -> usize {
         let known = self.group(&commit.who.group).map(|group| &group.offsets);
-        let offsets = commit.offsets.iter().map(|(spot, offset)| {
-            let before = known.and_then(|known| known.get(spot)).map_or(0, |known| SPOT_BYTES + stored(known));
-            (SPOT_BYTES + stored(offset)).saturating_sub(before)
+        let offsets = commit.offsets.iter().map(|(topic_partition, offset)| {
+            let before = known
+                .and_then(|known| known.get(topic_partition))
+                .map_or(0, |known| TOPIC_PARTITION_BYTES + stored(known));
+            (TOPIC_PARTITION_BYTES + stored(offset)).saturating_sub(before)
         });
         self.group_growth(&commit.who.group) + offsets.sum::<usize>()
     }
@@ -165,10 +169,10 @@ impl CoordinatorMachine {
             }
             Some(known) => {
                 let owned = known.owns.as_ref().map_or(0, BTreeSet::len);
-                let kept = known.assignment.len() + owned * SPOT_BYTES;
+                let kept = known.assignment.len() + owned * TOPIC_PARTITION_BYTES;
                 let name = longest_name(&join.member.protocols).saturating_sub(longest_name(&known.protocols));
                 let says = stored(&join.member) + if known.owns.is_some() { LENGTH_BYTES } else { 0 };
-                says.saturating_sub(stored(known) - kept) + name + claimed.saturating_sub(owned) * SPOT_BYTES
+                says.saturating_sub(stored(known) - kept) + name + claimed.saturating_sub(owned) * TOPIC_PARTITION_BYTES
             }
             // The group may store the new member's id as its leader, and one of its protocols as the chosen protocol.
             None => {
@@ -254,7 +258,7 @@ impl Classic {
 impl Consumer {
     /// Bytes of one partition in `target`, `owners` and its owner's `assigned`.
     fn partition_bytes(id_bytes: usize) -> usize {
-        3 * SPOT_BYTES + LENGTH_BYTES + id_bytes
+        3 * TOPIC_PARTITION_BYTES + LENGTH_BYTES + id_bytes
     }
 
     fn longest_id(&self) -> usize {
@@ -268,7 +272,7 @@ impl Consumer {
         let growth = |(topic, now): &(TopicId, i32)| {
             let before = count(self.topics.get(topic).copied().unwrap_or(0));
             let new = count(*now).saturating_sub(before);
-            let topic = if before == 0 { SPOT_BYTES } else { 0 };
+            let topic = if before == 0 { TOPIC_PARTITION_BYTES } else { 0 };
             topic + new * Self::partition_bytes(longest) + before * (longest - known)
         };
         topics.iter().map(growth).sum()
@@ -284,12 +288,14 @@ impl Consumer {
         let sides = self.members.values().filter_map(|member| member.classic.as_ref());
         let name = sides.map(|side| longest_name(&side.protocols)).max().unwrap_or(0);
         let wanted: usize = self.topics.values().map(|count| usize::try_from(*count).unwrap_or(0)).sum();
-        let is_wanted = |spot: &Spot| self.topics.get(&spot.topic).is_some_and(|count| spot.partition.0 < *count);
-        let others = self.owners.keys().filter(|spot| !is_wanted(spot)).count();
+        let is_wanted = |topic_partition: &TopicPartition| {
+            self.topics.get(&topic_partition.topic).is_some_and(|count| topic_partition.partition.0 < *count)
+        };
+        let others = self.owners.keys().filter(|topic_partition| !is_wanted(topic_partition)).count();
         2 * FRAME_BYTES
             + chosen_bytes(self.longest_id(), name)
             + self.members.iter().map(member).sum::<usize>()
-            + self.topics.len() * SPOT_BYTES
+            + self.topics.len() * TOPIC_PARTITION_BYTES
             + (wanted + others) * Self::partition_bytes(self.longest_id())
     }
 }

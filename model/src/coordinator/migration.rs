@@ -57,8 +57,8 @@ impl Consumer {
 
     /// Adds a member with its partitions, except those that another member already owns.
     fn take(&mut self, id: &str, mut member: ConsumerMember) {
-        member.assigned.retain(|spot| !self.owners.contains_key(spot));
-        self.owners.extend(member.assigned.iter().map(|spot| (*spot, id.to_owned())));
+        member.assigned.retain(|topic_partition| !self.owners.contains_key(topic_partition));
+        self.owners.extend(member.assigned.iter().map(|topic_partition| (*topic_partition, id.to_owned())));
         self.target.insert(id.to_owned(), member.assigned.clone());
         self.members.insert(id.to_owned(), member);
     }
@@ -166,7 +166,7 @@ impl Consumer {
         if member.epoch < self.epoch && member.revoking.is_empty() {
             return Err(Code::RebalanceInProgress);
         }
-        Ok(Share::Spots(member.assigned.clone()))
+        Ok(Share::Partitions(member.assigned.clone()))
     }
 
     /// The response to a classic Heartbeat.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Classic, Code, CoordinatorMachine, Group, Kind, Phase, Who};
 use crate::apply::At;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::ids::TopicId;
 use crate::limits::BYTES_PER_OFFSET;
 use crate::planted::{self, Bug};
@@ -35,7 +35,7 @@ pub struct Offset {
 pub struct Commit {
     /// Has no member id, instance id or generation if the client assigns its partitions manually.
     pub who: Who,
-    pub offsets: Vec<(Spot, Offset)>,
+    pub offsets: Vec<(TopicPartition, Offset)>,
 }
 
 /// When offsets are forgotten.
@@ -70,8 +70,9 @@ impl CoordinatorMachine {
         let Commit { who, offsets } = commit;
         // The later write wins, whatever becomes of a transaction that has written before.
         if self.sections.pending.has(&who.group) {
-            let written: BTreeSet<Spot> = offsets.iter().map(|(spot, _)| *spot).collect();
-            self.drop_pending(&who.group, |spot| written.contains(spot));
+            let written: BTreeSet<TopicPartition> =
+                offsets.iter().map(|(topic_partition, _)| *topic_partition).collect();
+            self.drop_pending(&who.group, |topic_partition| written.contains(topic_partition));
         }
         self.store_offsets(at, who.group, offsets);
         Ok(())
@@ -87,9 +88,10 @@ impl CoordinatorMachine {
 
     /// Checks that the shard has room for the commit's group and offsets.
     pub(super) fn check_room(&self, Commit { who, offsets }: &Commit) -> Result<(), Code> {
-        let new: BTreeMap<Spot, usize> = offsets.iter().map(|(spot, offset)| (*spot, offset.weight())).collect();
+        let new: BTreeMap<TopicPartition, usize> =
+            offsets.iter().map(|(topic_partition, offset)| (*topic_partition, offset.weight())).collect();
         let known = self.groups.get(&who.group).map(|group| &group.offsets);
-        let old = new.keys().filter_map(|spot| known?.get(spot)).map(Offset::weight).sum();
+        let old = new.keys().filter_map(|topic_partition| known?.get(topic_partition)).map(Offset::weight).sum();
         if !self.has_room(&who.group) || !self.has_room_for_offsets(new.values().sum(), old) {
             return Err(Code::InvalidCommitOffsetSize);
         }
@@ -101,31 +103,40 @@ impl CoordinatorMachine {
         self.groups.entry(id).or_insert_with(|| Group { kind: fresh(), ..Group::default() })
     }
 
-    pub(super) fn store_offsets(&mut self, at: At, id: String, offsets: Vec<(Spot, Offset)>) {
+    pub(super) fn store_offsets(&mut self, at: At, id: String, offsets: Vec<(TopicPartition, Offset)>) {
         let group = self.group_or_new(at, id);
         let (mut new, mut old) = (0, 0);
-        for (spot, offset) in offsets {
+        for (topic_partition, offset) in offsets {
             new += offset.weight();
-            let replaced = group.offsets.insert(spot, Offset { committed_ms: at.leader_ts, ..offset });
+            let replaced = group.offsets.insert(topic_partition, Offset { committed_ms: at.leader_ts, ..offset });
             old += replaced.as_ref().map_or(0, Offset::weight);
         }
         self.offset_count = (self.offset_count + new).saturating_sub(old);
     }
 
-    pub(super) fn delete_offsets(&mut self, id: &str, spots: &[(Spot, String)]) -> Vec<Result<(), Code>> {
+    pub(super) fn delete_offsets(
+        &mut self,
+        id: &str,
+        topic_partitions: &[(TopicPartition, String)],
+    ) -> Vec<Result<(), Code>> {
         let group = self.groups.get_mut(id).filter(|group| group.share().is_none());
-        let Some(group) = group else { return vec![Err(Code::GroupIdNotFound); spots.len()] };
-        let refusal = |spot: &Spot, name: &str| match group.subscribes(spot, name) {
+        let Some(group) = group else { return vec![Err(Code::GroupIdNotFound); topic_partitions.len()] };
+        let refusal = |topic_partition: &TopicPartition, name: &str| match group.subscribes(topic_partition, name) {
             Some(true) => Some(Code::GroupSubscribedToTopic),
             Some(false) => None,
             None => (!group.is_empty()).then_some(Code::NonEmptyGroup),
         };
-        let refusals: Vec<_> = spots.iter().map(|(spot, name)| refusal(spot, name)).collect();
-        let allowed = spots.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
-        let allowed: BTreeSet<Spot> = allowed.map(|((spot, _), _)| *spot).collect();
-        let gone = allowed.iter().filter_map(|spot| group.offsets.remove(spot)).map(|offset| offset.weight()).sum();
+        let refusals: Vec<_> =
+            topic_partitions.iter().map(|(topic_partition, name)| refusal(topic_partition, name)).collect();
+        let allowed = topic_partitions.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
+        let allowed: BTreeSet<TopicPartition> = allowed.map(|((topic_partition, _), _)| *topic_partition).collect();
+        let gone = allowed
+            .iter()
+            .filter_map(|topic_partition| group.offsets.remove(topic_partition))
+            .map(|offset| offset.weight())
+            .sum();
         self.forget(gone);
-        self.drop_pending(id, |spot| allowed.contains(spot));
+        self.drop_pending(id, |topic_partition| allowed.contains(topic_partition));
         refusals.into_iter().map(|refusal| refusal.map_or(Ok(()), Err)).collect()
     }
 
@@ -134,9 +145,12 @@ impl CoordinatorMachine {
         let (mut forgotten, mut weight) = (0, 0);
         let pending = &self.sections.pending;
         for (id, group) in &mut self.groups {
-            let old = group.expired(at.leader_ts, retention.ms, &pending.spots(id), budget);
-            weight +=
-                old.iter().filter_map(|spot| group.offsets.remove(spot)).map(|offset| offset.weight()).sum::<usize>();
+            let old = group.expired(at.leader_ts, retention.ms, &pending.topic_partitions(id), budget);
+            weight += old
+                .iter()
+                .filter_map(|topic_partition| group.offsets.remove(topic_partition))
+                .map(|offset| offset.weight())
+                .sum::<usize>();
             budget -= old.len();
             forgotten += old.len() as u64;
         }
@@ -158,13 +172,13 @@ impl CoordinatorMachine {
     pub fn topics(&self) -> BTreeSet<TopicId> {
         let committed = self.groups.values().flat_map(|group| group.offsets.keys().copied());
         let pending = self.sections.pending.groups().flat_map(|id| self.unstable_offsets(id));
-        committed.chain(pending).map(|spot| spot.topic).chain(self.shared_topics()).collect()
+        committed.chain(pending).map(|topic_partition| topic_partition.topic).chain(self.shared_topics()).collect()
     }
 
     pub(super) fn forget_topics(&mut self, topics: &[TopicId]) -> u64 {
         let pending: Vec<String> = self.sections.pending.groups().cloned().collect();
         for id in pending {
-            self.drop_pending(&id, |spot| topics.contains(&spot.topic));
+            self.drop_pending(&id, |topic_partition| topics.contains(&topic_partition.topic));
         }
 
         for group in self.groups.values_mut() {
@@ -173,7 +187,7 @@ impl CoordinatorMachine {
             }
         }
 
-        let of_these = |spot: &Spot, _: &mut Offset| topics.contains(&spot.topic);
+        let of_these = |topic_partition: &TopicPartition, _: &mut Offset| topics.contains(&topic_partition.topic);
         let groups = self.groups.values_mut();
         let gone: Vec<usize> = groups
             .flat_map(|group| group.offsets.extract_if(.., of_these))
@@ -211,11 +225,11 @@ impl Group {
     }
 
     /// Whether any member subscribes to a topic; `None` where we cannot know, because the members are no consumers.
-    fn subscribes(&self, spot: &Spot, name: &str) -> Option<bool> {
+    fn subscribes(&self, topic_partition: &TopicPartition, name: &str) -> Option<bool> {
         match &self.kind {
             Kind::Classic(group) if group.protocol_type.as_deref() == Some("consumer") => Some(group.subscribes(name)),
             Kind::Classic(_) | Kind::Share(_) => None,
-            Kind::Consumer(group) => Some(group.topics.contains_key(&spot.topic)),
+            Kind::Consumer(group) => Some(group.topics.contains_key(&topic_partition.topic)),
         }
     }
 
@@ -242,22 +256,34 @@ impl Group {
     /// left, whichever is later. In an active group of consumers only offsets of unsubscribed topics expire. A
     /// retention time given by the client counts from the commit, as in Kafka. A `pending` offset keeps the
     /// committed one of its partition.
-    fn expired(&self, now_ms: i64, retention_ms: i64, pending: &BTreeSet<Spot>, at_most: usize) -> Vec<Spot> {
+    fn expired(
+        &self,
+        now_ms: i64,
+        retention_ms: i64,
+        pending: &BTreeSet<TopicPartition>,
+        at_most: usize,
+    ) -> Vec<TopicPartition> {
         let had_members = self.classic().is_none_or(|group| group.protocol_type.is_some());
         let settled = self.classic().is_none_or(|group| group.phase == Phase::Stable);
-        let from = |spot: &Spot, offset: &Offset| match self.subscribes(spot, &offset.name) {
-            _ if self.is_empty() && had_members => Some(offset.committed_ms.max(self.since_ms())),
-            _ if self.is_empty() => Some(offset.committed_ms),
-            Some(false) if settled => Some(offset.committed_ms),
-            _ => None,
-        };
-        let old = |spot: &Spot, offset: &Offset| {
-            let (since, keeps) = match offset.retention_ms {
-                Some(own_ms) => (from(spot, offset).map(|_| offset.committed_ms), own_ms),
-                None => (from(spot, offset), retention_ms),
+        let from =
+            |topic_partition: &TopicPartition, offset: &Offset| match self.subscribes(topic_partition, &offset.name) {
+                _ if self.is_empty() && had_members => Some(offset.committed_ms.max(self.since_ms())),
+                _ if self.is_empty() => Some(offset.committed_ms),
+                Some(false) if settled => Some(offset.committed_ms),
+                _ => None,
             };
-            !pending.contains(spot) && since.is_some_and(|since| now_ms.saturating_sub(since) >= keeps)
+        let old = |topic_partition: &TopicPartition, offset: &Offset| {
+            let (since, keeps) = match offset.retention_ms {
+                Some(own_ms) => (from(topic_partition, offset).map(|_| offset.committed_ms), own_ms),
+                None => (from(topic_partition, offset), retention_ms),
+            };
+            !pending.contains(topic_partition) && since.is_some_and(|since| now_ms.saturating_sub(since) >= keeps)
         };
-        self.offsets.iter().filter(|(spot, offset)| old(spot, offset)).map(|(spot, _)| *spot).take(at_most).collect()
+        self.offsets
+            .iter()
+            .filter(|(topic_partition, offset)| old(topic_partition, offset))
+            .map(|(topic_partition, _)| *topic_partition)
+            .take(at_most)
+            .collect()
     }
 }

@@ -108,7 +108,10 @@ impl Classic {
                 if let Some(member) = self.members.get_mut(&part.member) {
                     member.assignment = part.bytes;
                     // Until the member syncs, it still reads the partitions that it owned when it joined.
-                    member.owns = part.spots.zip(member.owns.take()).map(|(spots, owns)| &spots | &owns);
+                    member.owns = part
+                        .topic_partitions
+                        .zip(member.owns.take())
+                        .map(|(topic_partitions, owns)| &topic_partitions | &owns);
                 }
             }
             self.enter(at, Phase::Stable);

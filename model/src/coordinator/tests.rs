@@ -36,21 +36,29 @@ fn join(who: Who, is_new: bool, names: &str) -> Join {
     }
 }
 
-fn spot(partition: i32) -> Spot {
-    Spot { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
+fn topic_partition(partition: i32) -> TopicPartition {
+    TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
 }
 
 /// `p0+p2` are partitions.
-fn spots(words: &str) -> BTreeSet<Spot> {
-    words.split('+').filter_map(|word| word.strip_prefix('p')?.parse().ok()).map(spot).collect()
+fn topic_partitions(words: &str) -> BTreeSet<TopicPartition> {
+    words.split('+').filter_map(|word| word.strip_prefix('p')?.parse().ok()).map(topic_partition).collect()
 }
 
-fn shown(spots: &BTreeSet<Spot>) -> String {
-    spots.iter().map(|spot| format!("p{}", spot.partition)).collect::<Vec<_>>().join("+")
+fn shown(topic_partitions: &BTreeSet<TopicPartition>) -> String {
+    topic_partitions
+        .iter()
+        .map(|topic_partition| format!("p{}", topic_partition.partition))
+        .collect::<Vec<_>>()
+        .join("+")
 }
 
 fn part(member: &str, bytes: &str) -> Part {
-    Part { member: member.to_owned(), bytes: bytes.as_bytes().to_vec(), spots: Some(spots(bytes)) }
+    Part {
+        member: member.to_owned(),
+        bytes: bytes.as_bytes().to_vec(),
+        topic_partitions: Some(topic_partitions(bytes)),
+    }
 }
 
 fn offset(offset: i64, name: &str) -> Offset {
@@ -123,7 +131,12 @@ impl Run {
         let members: String = group.members.iter().map(member).collect();
         let protocol = group.protocol.as_deref().unwrap_or("-");
         let mut trace = vec![format!("{:?} {} {protocol}{members}", group.phase, group.generation)];
-        trace.extend(shown.offsets.iter().map(|(spot, offset)| format!("{} {}", spot.partition, offset.offset)));
+        trace.extend(
+            shown
+                .offsets
+                .iter()
+                .map(|(topic_partition, offset)| format!("{} {}", topic_partition.partition, offset.offset)),
+        );
         trace
     }
 
@@ -138,7 +151,7 @@ impl Run {
         let sync = self.machine.sync_answer(who).map(|answer| {
             answer.map(|share| match share {
                 Share::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-                Share::Spots(spots) => shown(&spots),
+                Share::Partitions(topic_partitions) => shown(&topic_partitions),
             })
         });
         vec![format!("join {join:?}"), format!("sync {sync:?}"), format!("heartbeat {:?}", self.machine.heartbeat(who))]
@@ -158,7 +171,7 @@ fn show_consumer(group: &Consumer) -> String {
 
 /// A heartbeat that subscribes to the only topic, which has two partitions.
 fn beat(words: &Words<'_>, who: Who) -> Beat {
-    let topics = BTreeSet::from([spot(0).topic]);
+    let topics = BTreeSet::from([topic_partition(0).topic]);
     let subscription = Subscription { names: vec!["t".to_owned()], topics, ..Subscription::default() };
     let full = who.generation == consumer::JOINS || words.get("owned").is_some();
     Beat {
@@ -166,11 +179,11 @@ fn beat(words: &Words<'_>, who: Who) -> Beat {
         client_host: String::new(),
         rebalance_timeout_ms: full.then_some(1_000),
         subscription: full.then_some(subscription),
-        topics: if full { vec![(spot(0).topic, 2)] } else { Vec::new() },
-        owned: full.then(|| spots(words.get("owned").unwrap_or_default())),
+        topics: if full { vec![(topic_partition(0).topic, 2)] } else { Vec::new() },
+        owned: full.then(|| topic_partitions(words.get("owned").unwrap_or_default())),
         members_max: words.number("max", 5),
         classic: None,
-        named: vec![("t".to_owned(), spot(0).topic)],
+        named: vec![("t".to_owned(), topic_partition(0).topic)],
         migration: migration(words),
         who,
     }
@@ -189,15 +202,15 @@ fn told(result: Result<(), Code>) -> String {
 fn command(verb: &str, words: &Words<'_>, who: Who) -> Option<Command> {
     let plain = words.plain();
     let turn = Turn { group: who.group.clone(), generation: who.generation };
-    let numbered = || (0..words.number("partitions", 1)).map(spot);
+    let numbered = || (0..words.number("partitions", 1)).map(topic_partition);
     let topic = words.get("topic").unwrap_or("t");
     Some(match verb {
         "join" => Command::Join(Join {
             protocol_type: words.get("type").unwrap_or("consumer").to_owned(),
             gathers: plain.contains(&"gathers"),
             embedded: (!plain.contains(&"opaque")).then(|| Embedded {
-                topics: vec![(spot(0).topic, 2)],
-                owned: spots(words.get("owned").unwrap_or_default()),
+                topics: vec![(topic_partition(0).topic, 2)],
+                owned: topic_partitions(words.get("owned").unwrap_or_default()),
             }),
             migration: migration(words),
             ..join(who, plain.contains(&"new"), words.get("protocols").unwrap_or("range"))
@@ -215,7 +228,9 @@ fn command(verb: &str, words: &Words<'_>, who: Who) -> Option<Command> {
         "expire" => Command::Expire(who),
         "commit" => {
             let retention_ms = words.get("retention").map(|ms| ms.parse().unwrap());
-            let of = |spot| (spot, Offset { retention_ms, ..offset(words.number("offset", 0), topic) });
+            let of = |topic_partition| {
+                (topic_partition, Offset { retention_ms, ..offset(words.number("offset", 0), topic) })
+            };
             let offsets = numbered().map(of).collect();
             Command::Commit(Commit { who, offsets })
         }
@@ -224,7 +239,7 @@ fn command(verb: &str, words: &Words<'_>, who: Who) -> Option<Command> {
         "bound" => Command::Bound(Bounds { groups: words.number("groups", 9), offsets: words.number("offsets", 9) }),
         "delete-offsets" => Command::DeleteOffsets {
             group: who.group,
-            spots: numbered().map(|spot| (spot, topic.to_owned())).collect(),
+            topic_partitions: numbered().map(|topic_partition| (topic_partition, topic.to_owned())).collect(),
         },
         "expire-offsets" => {
             Command::ExpireOffsets(Retention { ms: words.number("ms", 0), offsets_max: words.number("max", 1_000) })
@@ -314,8 +329,10 @@ fn take(run: &mut Run, clients: &mut [Client; 6], made: &mut u32, step: &Step) -
         Step::Commit { client, stale } => {
             let mut who = speaks(client, &clients[client as usize]);
             who.generation -= i32::from(stale);
-            let reply =
-                run.apply(Command::Commit(Commit { who: who.clone(), offsets: vec![(spot(0), offset(7, "t"))] }));
+            let reply = run.apply(Command::Commit(Commit {
+                who: who.clone(),
+                offsets: vec![(topic_partition(0), offset(7, "t"))],
+            }));
             let group = before.group("g").and_then(Group::classic);
             let current = group.is_some_and(|group| group.named(&who).is_ok() && group.generation == who.generation);
             let outside = who.member.is_empty() && who.generation < 0;

@@ -13,7 +13,7 @@ use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
-use crate::stream::{Audience, Block, CursorRef, IdRefusal, Position, Run, Scene, UnmetCondition, WantedId};
+use crate::stream::{ApplyContext, Audience, Block, CursorRef, IdRefusal, Position, Run, UnmetCondition, WantedId};
 use crate::transaction::{End, Step};
 use crate::{check, limits};
 
@@ -268,8 +268,8 @@ impl PartitionMachine {
 
             let mut rows = Vec::new();
             for (which, ranges) in entry.skipped {
-                let scene = Scene { at, extent: self.extent(), room: self.room() };
-                self.stream.skip(which, Ranges::of(ranges), 0, scene, &mut rows);
+                let context = ApplyContext { at, extent: self.extent(), room: self.room() };
+                self.stream.skip(which, Ranges::of(ranges), 0, context, &mut rows);
             }
             out.writes.extend(rows.into_iter().map(Write::Stream));
             self.trim_to_rules(at, out);

@@ -8,7 +8,7 @@ use crate::cursor::ackset;
 use crate::limits;
 use crate::named::Named;
 use crate::stream::{
-    self, Batch, Change, Command, DeadlineCommand, Delivered, Identity, NamedCursorView, Reader, Row, Scene,
+    self, ApplyContext, Batch, Change, Command, DeadlineCommand, Delivered, Identity, NamedCursorView, Reader, Row,
     StreamRefusal, StreamState,
 };
 
@@ -42,29 +42,29 @@ impl PartitionMachine {
         rows: &mut Vec<Row>,
         out: &mut Out,
     ) -> Result<stream::Reply, StreamRefusal> {
-        let scene = self.prepare(&command, at, rows)?;
-        let extent = scene.extent;
+        let context = self.prepare(&command, at, rows)?;
+        let extent = context.extent;
         let changed = match command {
             Command::Begin => {
                 self.stream.begin(extent);
                 0
             }
             Command::SetHead { head, checked } => self.stream.replace_head(head, checked, extent).map(|()| 0)?,
-            Command::Trim { before } => self.trim_before(before, scene, out)?,
+            Command::Trim { before } => self.trim_before(before, context, out)?,
             Command::Remove(positions) => {
                 let has_spare = self.has_spare();
-                self.delete_records(scene, out, |stream| stream.remove(&positions, extent, has_spare))?
+                self.delete_records(context, out, |stream| stream.remove(&positions, extent, has_spare))?
             }
             Command::Open { name, token, start, rules: Named(rules) } => {
-                return self.stream.open(Identity { name, generation: at.index, token, rules }, start, scene, rows);
+                return self.stream.open(Identity { name, generation: at.index, token, rules }, start, context, rows);
             }
             Command::Change(cursor, change) => {
-                let reply = self.stream.change(cursor, change, scene, rows);
+                let reply = self.stream.change(cursor, change, context, rows);
                 self.trim_to_rules(at, out);
                 return reply;
             }
             Command::Keep(Named(limits)) => {
-                self.stream.promote_readers_for(limits, scene, rows);
+                self.stream.promote_readers_for(limits, context, rows);
                 self.stream.keep(limits, extent);
                 self.trim_to_rules(at, out);
                 0
@@ -73,24 +73,26 @@ impl PartitionMachine {
                 self.stream.upgrade(extent);
                 0
             }
-            Command::Evict(ranges) => self.delete_records(scene, out, |stream| stream.evict(&ranges, scene, rows))?,
+            Command::Evict(ranges) => {
+                self.delete_records(context, out, |stream| stream.evict(&ranges, context, rows))?
+            }
             Command::BeginLoad(Named(outline)) => self.begin_load(at, outline, out)?,
             Command::EndLoad(contents) => self.end_load(at, contents, out)?,
-            Command::Reader(command) => self.stream.change_readers(command, scene, rows)?,
-            Command::Deadline(command) => self.change_deadlines(command, scene, out)?,
+            Command::Reader(command) => self.stream.change_readers(command, context, rows)?,
+            Command::Deadline(command) => self.change_deadlines(command, context, out)?,
             Command::Delete(deletion) => {
-                let results = self.delete_records(scene, out, |stream| stream.delete(deletion, scene, rows))?;
+                let results = self.delete_records(context, out, |stream| stream.delete(deletion, context, rows))?;
                 return Ok(stream::Reply::Deleted(results));
             }
             Command::TrimStep(step) => {
-                self.delete_records(scene, out, |stream| stream.trim_step(&step, scene, rows))?
+                self.delete_records(context, out, |stream| stream.trim_step(&step, context, rows))?
             }
         };
         Ok(stream::Reply::Changed(changed))
     }
 
     /// Refuses what a sealed, loading or expired stream forbids, and otherwise makes room for the command.
-    fn prepare(&mut self, command: &Command, at: At, rows: &mut Vec<Row>) -> Result<Scene, StreamRefusal> {
+    fn prepare(&mut self, command: &Command, at: At, rows: &mut Vec<Row>) -> Result<ApplyContext, StreamRefusal> {
         if self.stream.is_sealed_against(command) {
             return Err(StreamRefusal::Id(stream::UnmetCondition::Sealed.into()));
         }
@@ -105,41 +107,41 @@ impl PartitionMachine {
         if matches!(command, Command::Open { .. } | Command::Change(_, Change::Configure(_) | Change::Seek(_))) {
             self.stream.note_unfiltered(extent.next);
         }
-        Ok(Scene { at, extent, room: self.room() })
+        Ok(ApplyContext { at, extent, room: self.room() })
     }
 
     fn change_deadlines(
         &mut self,
         command: DeadlineCommand,
-        scene: Scene,
+        context: ApplyContext,
         out: &mut Out,
     ) -> Result<u64, StreamRefusal> {
-        let changed = self.stream.change_deadlines(command, scene)?;
-        self.trim_to_rules(scene.at, out);
+        let changed = self.stream.change_deadlines(command, context)?;
+        self.trim_to_rules(context.at, out);
         Ok(changed)
     }
 
-    fn trim_before(&mut self, before: i64, scene: Scene, out: &mut Out) -> Result<u64, StreamRefusal> {
+    fn trim_before(&mut self, before: i64, context: ApplyContext, out: &mut Out) -> Result<u64, StreamRefusal> {
         if !self.stream.has_head() {
             return Err(StreamRefusal::NotOwnTopic);
         }
-        if before > scene.extent.next {
+        if before > context.extent.next {
             return Err(ackset::AckSetRefusal::OutOfRange.into());
         }
-        let trimmed = self.stream.count(scene.extent.start, before.max(0));
-        self.raise_log_start(scene.at, before, out);
+        let trimmed = self.stream.count(context.extent.start, before.max(0));
+        self.raise_log_start(context.at, before, out);
         Ok(trimmed)
     }
 
     /// The log start follows the records that `delete` removes at the beginning of the log.
     fn delete_records<R>(
         &mut self,
-        scene: Scene,
+        context: ApplyContext,
         out: &mut Out,
         delete: impl FnOnce(&mut StreamState) -> Result<R, StreamRefusal>,
     ) -> Result<R, StreamRefusal> {
         let deleted = delete(&mut self.stream)?;
-        self.raise_log_start(scene.at, scene.extent.start, out);
+        self.raise_log_start(context.at, context.extent.start, out);
         Ok(deleted)
     }
 

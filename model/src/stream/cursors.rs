@@ -31,7 +31,7 @@ pub(super) struct Cursors {
 
 /// The entry and the log, as a command for a cursor finds them.
 #[derive(Clone, Copy)]
-pub(crate) struct Scene {
+pub(crate) struct ApplyContext {
     pub(crate) at: At,
     pub(crate) extent: Extent,
     /// What is left of the log's budget, which its queue shares.
@@ -112,8 +112,8 @@ impl StreamState {
         self.cursors.get(which)
     }
 
-    pub(super) fn room(&self, scene: Scene) -> usize {
-        limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(scene.room)
+    pub(super) fn room(&self, context: ApplyContext) -> usize {
+        limits::NAMED_CURSORS_BYTES_MAX.saturating_sub(self.cursors.bytes).min(context.room)
     }
 
     /// Where a command might pass the bound of its cursor or of its log, forgets the longest idle consumers that own
@@ -147,7 +147,7 @@ impl StreamState {
         &mut self,
         identity: Identity,
         start: Start,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<Reply, StreamRefusal> {
         if let Some((_, known)) = self.cursor(&identity.name) {
@@ -167,13 +167,13 @@ impl StreamState {
         let mut numbers = 1..=limits::NAMED_CURSORS_MAX as u32;
         let number =
             numbers.find(|number| !self.cursors.open.contains_key(number)).ok_or(StreamRefusal::TooManyCursors)?;
-        let room = self.room(scene);
+        let room = self.room(context);
         if room < identity.bytes() + limits::CURSOR_BYTES_SPARE {
             return Err(StreamRefusal::LogFull);
         }
 
         let mut cursor =
-            Cursor::open(identity, start, Around { at: scene.at, extent: scene.extent, stream: self, room })?;
+            Cursor::open(identity, start, Around { at: context.at, extent: context.extent, stream: self, room })?;
         cursor.take_rows(number, rows);
         self.cursors.insert(number, cursor);
         Ok(Reply::Changed(1))
@@ -183,7 +183,7 @@ impl StreamState {
         &mut self,
         which: CursorRef,
         change: Change,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<Reply, StreamRefusal> {
         // Cursors that overlap since before the upgrade can still change their other rules.
@@ -199,24 +199,24 @@ impl StreamState {
             && let Some(cursor) = self.cursors.get(which)
             && cursor.rules().group_index().zip(rules.group_index()).is_some_and(|(known, new)| known != new)
         {
-            let identity = Identity { generation: scene.at.index, rules: rules.clone(), ..cursor.identity.clone() };
-            self.change(which, Change::Close, scene, rows)?;
-            return self.open(identity, *start, scene, rows);
+            let identity = Identity { generation: context.at.index, rules: rules.clone(), ..cursor.identity.clone() };
+            self.change(which, Change::Close, context, rows)?;
+            return self.open(identity, *start, context, rows);
         }
 
-        let room = self.room(scene);
+        let room = self.room(context);
         let mut cursor = self.cursors.remove(which).ok_or(StreamRefusal::NoCursor)?;
-        let mut passed = passed_by(&change, scene.extent);
+        let mut passed = passed_by(&change, context.extent);
         if cursor.set.state().next < cursor.progress.sought {
-            passed.push((cursor.set.state().next, cursor.progress.sought.min(scene.extent.next)));
+            passed.push((cursor.set.state().next, cursor.progress.sought.min(context.extent.next)));
         }
         if change == Change::Close {
             rows.extend(cursor.rows(which.number).map(|row| Row { value: None, ..row }));
-            self.erase_settled(passed, &[], scene.extent);
+            self.erase_settled(passed, &[], context.extent);
             return Ok(Reply::Changed(1));
         }
 
-        let reply = cursor.change(change, Around { at: scene.at, extent: scene.extent, stream: self, room });
+        let reply = cursor.change(change, Around { at: context.at, extent: context.extent, stream: self, room });
         let mut accepted = std::mem::take(&mut cursor.accepted);
         // A cursor that only looks into a work queue takes nothing away from its workers.
         if self.limits.retention == RetentionPolicy::WorkQueue && cursor.rules().consumer_leases().is_none() {
@@ -225,16 +225,21 @@ impl StreamState {
         cursor.forget_idle_members();
         cursor.take_rows(which.number, rows);
         self.cursors.insert(which.number, cursor);
-        self.erase_settled(passed, &accepted, scene.extent);
+        self.erase_settled(passed, &accepted, context.extent);
         reply
     }
 
     /// Removes records that retention drops, and returns how many were present. The unread ones are lost.
-    pub(crate) fn evict(&mut self, ranges: &Ranges, scene: Scene, rows: &mut Vec<Row>) -> Result<u64, StreamRefusal> {
-        let Extent { start, next } = scene.extent;
+    pub(crate) fn evict(
+        &mut self,
+        ranges: &Ranges,
+        context: ApplyContext,
+        rows: &mut Vec<Row>,
+    ) -> Result<u64, StreamRefusal> {
+        let Extent { start, next } = context.extent;
         let within = ranges.within(next).ok_or(AckSetRefusal::Ranges)?;
         let within: Vec<(i64, i64)> = within.into_iter().map(|(from, to)| (from.max(start), to)).collect();
-        if self.is_full() && scene.room == 0 {
+        if self.is_full() && context.room == 0 {
             return Err(StreamRefusal::StreamFull);
         }
 
@@ -244,7 +249,7 @@ impl StreamState {
             losses.push((which, if self.limits.can_lose() { unread.sum() } else { 0 }));
         }
         for (which, lost) in losses {
-            self.skip(which, ranges.clone(), lost, scene, rows);
+            self.skip(which, ranges.clone(), lost, context, rows);
         }
 
         let mut evicted = 0;
@@ -256,10 +261,17 @@ impl StreamState {
     }
 
     /// Makes a cursor pass over unread offsets, so that it does not count them as lost when the log start follows.
-    pub(crate) fn skip(&mut self, which: CursorRef, ranges: Ranges, lost: u64, scene: Scene, rows: &mut Vec<Row>) {
-        let room = self.room(scene);
+    pub(crate) fn skip(
+        &mut self,
+        which: CursorRef,
+        ranges: Ranges,
+        lost: u64,
+        context: ApplyContext,
+        rows: &mut Vec<Row>,
+    ) {
+        let room = self.room(context);
         let Some(mut cursor) = self.cursors.remove(which) else { return };
-        let around = Around { at: scene.at, extent: scene.extent, stream: self, room };
+        let around = Around { at: context.at, extent: context.extent, stream: self, room };
         let _or_with_its_next_take = cursor.change(Change::Skip(ranges), around);
         cursor.progress.lost += lost;
         cursor.take_rows(which.number, rows);

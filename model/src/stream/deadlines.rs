@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{
-    Condition, Deadline, DeadlineCommand, Expiring, Extent, Key, Renewal, Scene, StreamRefusal, StreamState, Ttl,
+    ApplyContext, Condition, Deadline, DeadlineCommand, Expiring, Extent, Key, Renewal, StreamRefusal, StreamState, Ttl,
 };
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -138,10 +138,14 @@ impl StreamState {
         self.change_upgraded(|upgraded| upgraded.orphans_from = rest);
     }
 
-    pub(crate) fn change_deadlines(&mut self, command: DeadlineCommand, scene: Scene) -> Result<u64, StreamRefusal> {
+    pub(crate) fn change_deadlines(
+        &mut self,
+        command: DeadlineCommand,
+        context: ApplyContext,
+    ) -> Result<u64, StreamRefusal> {
         match command {
-            DeadlineCommand::Renew(renewal) => self.renew(renewal, scene).map(u64::from),
-            DeadlineCommand::Expire(generations) => Ok(self.expire(&generations, scene.extent)),
+            DeadlineCommand::Renew(renewal) => self.renew(renewal, context).map(u64::from),
+            DeadlineCommand::Expire(generations) => Ok(self.expire(&generations, context.extent)),
             DeadlineCommand::Lift => {
                 let timed = self.deadlines().filter(|deadline| deadline.ttl_ms.is_some());
                 let generations: Vec<u64> = timed.map(|deadline| deadline.generation).collect();
@@ -150,7 +154,7 @@ impl StreamState {
         }
     }
 
-    fn renew(&mut self, renewal: Renewal, scene: Scene) -> Result<bool, StreamRefusal> {
+    fn renew(&mut self, renewal: Renewal, context: ApplyContext) -> Result<bool, StreamRefusal> {
         let Renewal { of, seen, token, ttl_ms } = renewal;
         if !self.has_head() {
             return Err(StreamRefusal::NotOwnTopic);
@@ -161,16 +165,16 @@ impl StreamState {
         if self.deadline_named(generation).is_some() {
             return Ok(true);
         }
-        if known != seen || !self.is_alive(of, scene.extent) {
+        if known != seen || !self.is_alive(of, context.extent) {
             return Ok(false);
         }
-        if known == 0 && scene.room == 0 {
+        if known == 0 && context.room == 0 {
             return Err(StreamRefusal::StreamFull);
         }
 
         self.drop_deadline(known);
         let generation = if planted::is(Bug::ExpiryIgnoresGeneration) && known != 0 { known } else { generation };
-        self.put_deadline(Deadline { generation, of, set_ms: scene.at.leader_ts, ttl_ms });
+        self.put_deadline(Deadline { generation, of, set_ms: context.at.leader_ts, ttl_ms });
         Ok(true)
     }
 

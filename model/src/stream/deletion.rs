@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Change, Cursor, DeletePolicy, DeleteResult, DeleteScope, Deletion, Extent, Id, Position, Row, Scene, StreamRefusal,
-    StreamState, TrimStep,
+    ApplyContext, Change, Cursor, DeletePolicy, DeleteResult, DeleteScope, Deletion, Extent, Id, Position, Row,
+    StreamRefusal, StreamState, TrimStep,
 };
 use crate::cursor::ackset::{AckSetRefusal, OffsetSet, Ranges};
 use crate::limits;
@@ -28,10 +28,10 @@ impl StreamState {
     pub(crate) fn delete(
         &mut self,
         deletion: Deletion,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<Vec<DeleteResult>, StreamRefusal> {
-        self.check_deletable(scene)?;
+        self.check_deletable(context)?;
         let Deletion { ids, scope, policy } = deletion;
         let acknowledges = matches!(scope, DeleteScope::Pending(_));
         let mut offsets: BTreeMap<Id, i64> = BTreeMap::new();
@@ -40,7 +40,7 @@ impl StreamState {
             DeleteScope::Pending(which) => {
                 let cursor = self.cursor_at(which).ok_or(StreamRefusal::NoCursor)?;
                 offsets.extend(ids.iter().filter_map(|id| Some((*id, cursor.owner(*id)?.offset))));
-                self.change(which, Change::Accept(offsets.keys().copied().collect()), scene, rows)?;
+                self.change(which, Change::Accept(offsets.keys().copied().collect()), context, rows)?;
             }
         }
 
@@ -49,14 +49,15 @@ impl StreamState {
         for id in ids {
             // A repeated id has nothing left to acknowledge.
             let offset = if acknowledges { offsets.remove(&id) } else { offsets.get(&id).copied() };
-            let record = offset.filter(|offset| self.has(*offset, scene.extent)).map(|offset| Position { offset, id });
+            let record =
+                offset.filter(|offset| self.has(*offset, context.extent)).map(|offset| Position { offset, id });
             let result = if acknowledges && offset.is_none() {
                 DeleteResult::NotFound
             } else if policy == DeletePolicy::OnlyAcknowledged && self.is_needed(id, record) {
                 DeleteResult::Needed
             } else {
                 deleted.insert(id);
-                let removed = self.remove(record.as_slice(), scene.extent, true)?;
+                let removed = self.remove(record.as_slice(), context.extent, true)?;
                 if acknowledges || removed > 0 { DeleteResult::Deleted } else { DeleteResult::NotFound }
             };
             results.push(result);
@@ -103,13 +104,13 @@ impl StreamState {
     pub(crate) fn trim_step(
         &mut self,
         step: &TrimStep,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<u64, StreamRefusal> {
-        self.check_deletable(scene)?;
-        let plan = self.plan_trim(step, u64::MAX, scene.extent)?;
+        self.check_deletable(context)?;
+        let plan = self.plan_trim(step, u64::MAX, context.extent)?;
         let mut deleted = OffsetSet::default();
-        for (from, to) in plan.step.ranges.within(scene.extent.next).unwrap_or_default() {
+        for (from, to) in plan.step.ranges.within(context.extent.next).unwrap_or_default() {
             self.erase(from, to);
             deleted.insert(from, to);
         }
@@ -125,11 +126,11 @@ impl StreamState {
         Ok(plan.count)
     }
 
-    fn check_deletable(&self, scene: Scene) -> Result<(), StreamRefusal> {
+    fn check_deletable(&self, context: ApplyContext) -> Result<(), StreamRefusal> {
         if !self.has_head() {
             return Err(StreamRefusal::NotOwnTopic);
         }
-        if self.is_full() && scene.room == 0 { Err(StreamRefusal::StreamFull) } else { Ok(()) }
+        if self.is_full() && context.room == 0 { Err(StreamRefusal::StreamFull) } else { Ok(()) }
     }
 
     /// An id without a record counts as needed, as in Redis, while it is pending or lies ahead of a group.

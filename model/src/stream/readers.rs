@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    ConsumerConflict, Delivered, Extent, Id, Identity, Key, LeasesView, NamedCursorView, Part, Progress, Reader,
-    ReaderCommand, ReaderRef, RetentionPolicy, Row, Scene, Start, StreamLimits, StreamRefusal, StreamState,
+    ApplyContext, ConsumerConflict, Delivered, Extent, Id, Identity, Key, LeasesView, NamedCursorView, Part, Progress,
+    Reader, ReaderCommand, ReaderRef, RetentionPolicy, Row, Start, StreamLimits, StreamRefusal, StreamState,
 };
 use crate::cursor::ackset::Ranges;
 use crate::limits;
@@ -66,12 +66,12 @@ impl StreamState {
     pub(crate) fn change_readers(
         &mut self,
         command: ReaderCommand,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<u64, StreamRefusal> {
         match command {
             ReaderCommand::Open { reader, from } => {
-                self.open_reader(Reader { generation: scene.at.index, ..reader.0 }, from, scene, rows)
+                self.open_reader(Reader { generation: context.at.index, ..reader.0 }, from, context, rows)
             }
             ReaderCommand::Advance(positions) => {
                 Ok(positions.iter().filter_map(|(which, delivered)| self.advance(which, *delivered)).count() as u64)
@@ -82,7 +82,7 @@ impl StreamState {
             ReaderCommand::Promote { which, delivered, skipped } => {
                 let number = self.advance(&which, delivered).ok_or(StreamRefusal::NoCursor)?;
                 let (reader, delivered) = self.remove_reader(&which).ok_or(StreamRefusal::NoCursor)?;
-                let promoted = self.promote(&reader, delivered, skipped, scene, rows);
+                let promoted = self.promote(&reader, delivered, skipped, context, rows);
                 if promoted.is_err() {
                     self.put_reader(number, reader, delivered);
                 }
@@ -92,14 +92,14 @@ impl StreamState {
     }
 
     /// A stream that begins to delete by its cursors must count its readers among them. Those that find no place end.
-    pub(crate) fn promote_readers_for(&mut self, rules: StreamLimits, scene: Scene, rows: &mut Vec<Row>) {
+    pub(crate) fn promote_readers_for(&mut self, rules: StreamLimits, context: ApplyContext, rows: &mut Vec<Row>) {
         if rules.version <= self.limits.version || rules.retention == RetentionPolicy::Limits {
             return;
         }
         let all: Vec<ReaderRef> = self.readers().map(|(reader, _)| reader.which()).collect();
         let removed: Vec<(Reader, Delivered)> = all.iter().filter_map(|which| self.remove_reader(which)).collect();
         for (reader, delivered) in removed.into_iter().take(limits::NAMED_CURSORS_MAX) {
-            let _or_ended = self.promote(&reader, delivered, Ranges::default(), scene, rows);
+            let _or_ended = self.promote(&reader, delivered, Ranges::default(), context, rows);
         }
     }
 
@@ -107,7 +107,7 @@ impl StreamState {
         &mut self,
         reader: Reader,
         from: i64,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<u64, StreamRefusal> {
         let of_cursor = self.cursor(&reader.name).map(|(_, cursor)| cursor.identity.token);
@@ -121,14 +121,14 @@ impl StreamState {
 
         let delivered = Delivered { sequence: 0, next: from.max(0) };
         if !self.is_upgraded() || self.limits.retention != RetentionPolicy::Limits {
-            return self.promote(&reader, delivered, Ranges::default(), scene, rows);
+            return self.promote(&reader, delivered, Ranges::default(), context, rows);
         }
         if self.readers.open.len() >= limits::READERS_MAX
             || self.readers.bytes + reader.bytes() > limits::READERS_BYTES_MAX
         {
             return Err(StreamRefusal::Conflict(ConsumerConflict::ConsumersMax));
         }
-        if self.room(scene) < reader.bytes() + limits::CURSOR_BYTES_SPARE {
+        if self.room(context) < reader.bytes() + limits::CURSOR_BYTES_SPARE {
             return Err(StreamRefusal::LogFull);
         }
 
@@ -154,7 +154,7 @@ impl StreamState {
         reader: &Reader,
         delivered: Delivered,
         skipped: Ranges,
-        scene: Scene,
+        context: ApplyContext,
         rows: &mut Vec<Row>,
     ) -> Result<u64, StreamRefusal> {
         let Reader { name, generation, token, mut rules, .. } = reader.clone();
@@ -162,18 +162,18 @@ impl StreamState {
         if let Some(leases) = &mut rules.leases {
             leases.consumers_max = None;
         }
-        let end = if self.is_upgraded() { i64::MAX } else { scene.extent.next };
-        let offset = delivered.next.clamp(scene.extent.start, end);
+        let end = if self.is_upgraded() { i64::MAX } else { context.extent.next };
+        let offset = delivered.next.clamp(context.extent.start, end);
         let start = Start { offset, after: Id::ZERO, read: None };
-        self.open(Identity { name, generation, token, rules }, start, scene, rows)?;
-        self.note_unfiltered(scene.extent.next);
+        self.open(Identity { name, generation, token, rules }, start, context, rows)?;
+        self.note_unfiltered(context.extent.next);
 
         let (which, _) = self.cursor(&reader.name).ok_or(StreamRefusal::NoCursor)?;
         if let Some(cursor) = self.cursors.open.get_mut(&which.number).filter(|_| delivered.sequence > 0) {
             cursor.delivered = delivered;
             cursor.owners.touched.insert(Part::Delivered);
         }
-        self.skip(which, skipped, 0, scene, rows);
+        self.skip(which, skipped, 0, context, rows);
         Ok(1)
     }
 

@@ -79,10 +79,10 @@ fn own_method(frame: Frame) -> Option<connection::Method> {
 
 /// Discards input until the client closes its socket or the time is up.
 pub async fn drain_input<R: AsyncRead + Unpin>(end: &End, mut input: Input<R>, stop: &Stop) {
-    let patience = if matches!(end, End::Closed) { FORGET_MAX } else { CLOSE_TIMEOUT };
+    let end_timeout = if matches!(end, End::Closed) { FORGET_MAX } else { CLOSE_TIMEOUT };
     tokio::select! {
         () = input.forget() => {}
-        () = tokio::time::sleep(patience) => {}
+        () = tokio::time::sleep(end_timeout) => {}
         () = stop.stopped() => {}
     }
 }

@@ -5,8 +5,8 @@ mod archiver;
 mod copying;
 mod paced;
 mod rounds;
+mod session;
 mod status;
-mod term;
 mod upkeep;
 
 mod chain;

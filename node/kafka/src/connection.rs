@@ -135,10 +135,10 @@ async fn converse(
         stop.stopped().await;
         timeout(FIRST_REQUEST, client.answered.wait()).await
     });
-    let patience = if access.switches().requires_login() { access.open_timeout(login::WITHIN) } else { IDLE };
+    let open_timeout = if access.switches().requires_login() { access.open_timeout(login::WITHIN) } else { IDLE };
     let (stream, mut caller) = tokio::select! {
         biased;
-        opened = timeout(patience, Box::pin(access.open(stream, LISTENER))) => match opened {
+        opened = timeout(open_timeout, Box::pin(access.open(stream, LISTENER))) => match opened {
             Ok(opened) => opened?,
             Err(_idle) => return Ok(()),
         },

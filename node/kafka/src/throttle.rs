@@ -34,9 +34,9 @@ pub(super) async fn before_produce(throttle: &Throttle, begun: [&[u8]; 2]) -> Re
     if throttle.debt(Rate::Produce).is_zero() {
         return Ok(());
     }
-    let patience = timeout_of(begun.concat()).unwrap_or(UNREAD_TIMEOUT_MAX);
-    let patience = patience.clamp(UNREAD_TIMEOUT_MIN, UNREAD_TIMEOUT_MAX);
-    timeout(patience, throttle.wait(Rate::Produce)).await.map_err(|_| Error::Throttled)
+    let request_timeout = timeout_of(begun.concat()).unwrap_or(UNREAD_TIMEOUT_MAX);
+    let request_timeout = request_timeout.clamp(UNREAD_TIMEOUT_MIN, UNREAD_TIMEOUT_MAX);
+    timeout(request_timeout, throttle.wait(Rate::Produce)).await.map_err(|_| Error::Throttled)
 }
 
 /// The timeout of a Produce that is `begun`. `None` with `acks=0`, which no client sends again, or if it is not there.

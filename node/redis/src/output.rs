@@ -184,14 +184,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_does_not_read_is_dropped_sooner_if_it_has_the_last_permit() {
         let [large, small] = two_with_one_permit();
-        for (output, bytes, patience) in [(&large, FREE_BYTES + 1, STEP_WITHIN), (&small, FREE_BYTES, STALL)] {
+        for (output, bytes, stall_timeout) in [(&large, FREE_BYTES + 1, STEP_WITHIN), (&small, FREE_BYTES, STALL)] {
             output.keep(bytes).unwrap();
             output.put(&Reply::Encoded(vec![0; bytes]));
 
             let (mut writer, _unread) = tokio::io::duplex(1);
             let began = Instant::now();
             assert!(matches!(output.write_all(&mut writer).await, Err(WriteError::Slow)));
-            assert_eq!(began.elapsed().as_secs(), patience.as_secs());
+            assert_eq!(began.elapsed().as_secs(), stall_timeout.as_secs());
         }
     }
 }

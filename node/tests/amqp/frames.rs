@@ -15,7 +15,7 @@ use wire::amqp::{ContentHeader, Frame, Kind, Properties, ShortStr, Table, TableB
 use crate::support::node::{self, Node};
 
 /// The timeout for every response.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const FRAME_MAX: usize = 131_072;
 
 /// Starts a single node that listens for AMQP.
@@ -164,8 +164,8 @@ impl Frames {
             if let Some(frame) = frame::next_frame(&mut self.input, FRAME_MAX).expect("frames") {
                 return Some(frame);
             }
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
-            if read.unwrap_or_else(|_| panic!("no answer in {PATIENCE:?}")).unwrap_or(0) == 0 {
+            let read = timeout(WAIT_TIMEOUT, self.stream.read_buf(&mut self.input)).await;
+            if read.unwrap_or_else(|_| panic!("no answer in {WAIT_TIMEOUT:?}")).unwrap_or(0) == 0 {
                 return None;
             }
         }
@@ -174,8 +174,8 @@ impl Frames {
     /// Whether the connection ended by a reset. Discards all bytes up to the end.
     pub async fn is_reset(&mut self) -> bool {
         loop {
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await;
-            match read.unwrap_or_else(|_| panic!("the connection is open after {PATIENCE:?}")) {
+            let read = timeout(WAIT_TIMEOUT, self.stream.read_buf(&mut self.input)).await;
+            match read.unwrap_or_else(|_| panic!("the connection is open after {WAIT_TIMEOUT:?}")) {
                 Ok(0) => return false,
                 Ok(_) => self.input.clear(),
                 Err(_) => return true,
@@ -223,7 +223,9 @@ impl Frames {
     /// All bytes up to the end of the connection.
     pub async fn rest(&mut self) -> BytesMut {
         let reading = async { while self.stream.read_buf(&mut self.input).await.is_ok_and(|count| count > 0) {} };
-        timeout(PATIENCE, reading).await.unwrap_or_else(|_| panic!("the connection is open after {PATIENCE:?}"));
+        timeout(WAIT_TIMEOUT, reading)
+            .await
+            .unwrap_or_else(|_| panic!("the connection is open after {WAIT_TIMEOUT:?}"));
         self.input.split()
     }
 

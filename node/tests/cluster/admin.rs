@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::world::{World, ready, topic};
 use model::PartitionIndex;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use node::access::{Caller, Permit};
 use node::groups::CoordinatorError;
@@ -52,7 +52,7 @@ async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
     let nodes = world.found().await;
     topic(&nodes.iter().map(|node| node.rooms()).collect::<Vec<_>>(), "mixed", 3, 1).await;
     let admin = nodes[0].addresses().admin;
-    let until = tokio::time::Instant::now() + crate::cluster::world::PATIENCE;
+    let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
     loop {
         let mut pages = String::new();
         for partition in 0..3 {
@@ -72,7 +72,7 @@ async fn nodes_report_their_state_and_older_builds_are_not_asked() {
     let mut world = World::new(3, 3);
     world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
     let nodes = world.found().await;
-    let until = tokio::time::Instant::now() + crate::cluster::world::PATIENCE;
+    let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
     let all = loop {
         let all: Value = serde_json::from_str(&fetch(nodes[0].addresses().admin, "/v1/nodes").await.2).unwrap();
         if all[1]["state"].is_object() && all[2]["alive"] == true {
@@ -175,13 +175,13 @@ fn merged(document: &Value, parts: &[Value]) -> Value {
 
 /// Makes a consumer group that has read one partition of `t`.
 async fn commit(rooms: &Rooms) {
-    let spot = Spot { topic: rooms.image().topic("t").unwrap().id, partition: PartitionIndex(0) };
+    let topic_partition = TopicPartition { topic: rooms.image().topic("t").unwrap().id, partition: PartitionIndex(0) };
     let metadata = String::new();
     let offset =
         Offset { offset: 0, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name: "t".to_owned() };
     let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
     rooms.groups.coordinator("g").await.unwrap();
-    let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(spot, offset.clone())] });
+    let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(topic_partition, offset.clone())] });
     let mut committed = rooms.groups.group_command("g", Permit::node(commit())).await;
     // A new coordinator responds with `Loading` until it has loaded the committed offsets.
     while committed == Err(CoordinatorError::Loading) {

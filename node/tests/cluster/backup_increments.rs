@@ -12,7 +12,7 @@ use node::rooms::Rooms;
 use raft::backup::Replay;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::world::{PATIENCE, World, append, eventually, topic};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, topic};
 
 #[derive(Clone, Default)]
 struct Memory {
@@ -54,11 +54,11 @@ impl Memory {
     }
 
     async fn copy(&mut self, rooms: &Rooms) -> Result<Copied, CopyError<Infallible>> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let copied = loop {
             match self.attempt(rooms).await {
                 // A busy machine may miss the short pause.
-                Err(CopyError::Pause { .. }) if Instant::now() < deadline => sleep(PATIENCE / 100).await,
+                Err(CopyError::Pause { .. }) if Instant::now() < deadline => sleep(WAIT_TIMEOUT / 100).await,
                 copied => break copied?,
             }
         };
@@ -176,7 +176,7 @@ async fn a_sink_that_hangs_keeps_only_the_log_that_it_waits_for_and_only_until_a
 
     world.disks[&1].set_free(all[0].config().storage.disk_free_bytes_min / 2);
     all[0].check_free_space();
-    assert!(matches!(timeout(PATIENCE, sink.copy(all[0])).await, Ok(Err(CopyError::Stopped(_)))));
+    assert!(matches!(timeout(WAIT_TIMEOUT, sink.copy(all[0])).await, Ok(Err(CopyError::Stopped(_)))));
     assert_eq!(pinned(), [0, 0, 0]);
     node.stop().await;
 }

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::command::Payload;
 use model::controller::topology::TopologyChange;
 use model::controller::{Command, TopologyCommand};
@@ -18,7 +18,7 @@ use storage::{LogEntry, Row, RowKind, codec};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::admin::fetch;
-use crate::cluster::world::{PATIENCE, World, eventually, ready, topic};
+use crate::cluster::world::{WAIT_TIMEOUT, World, eventually, ready, topic};
 
 /// A text in one entry of the controller and in one of a shard.
 const MARK: &str = "marked-0";
@@ -42,14 +42,14 @@ async fn marked_cluster(world: &World) -> (Vec<Node>, GroupId) {
 }
 
 async fn commit(nodes: &[&Rooms], topic: TopicId) {
-    let spot = Spot { topic, partition: PartitionIndex(0) };
+    let topic_partition = TopicPartition { topic, partition: PartitionIndex(0) };
     let metadata = MARK.to_owned();
     let offset =
         Offset { offset: 0, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name: "t".into() };
     let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
-    let commit = coordinator::Command::Commit(Commit { who, offsets: vec![(spot, offset)] });
+    let commit = coordinator::Command::Commit(Commit { who, offsets: vec![(topic_partition, offset)] });
 
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Ok(node) = nodes[0].groups.coordinator("g").await
             && nodes[node.0 as usize - 1].groups.group_command("g", Permit::node(commit.clone())).await.is_ok()
@@ -73,7 +73,7 @@ fn find_mark(disk: &SimDisk, group: GroupId) -> Option<(u64, usize)> {
 
 /// Compares until one round covers `pairs` pairs of replicas.
 async fn compare(rooms: &Rooms, pairs: usize) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         let compared = rooms.cluster.compare_replicas_once().await;
         if compared == pairs {

@@ -1,7 +1,7 @@
 //! Moving, adding and removing replicas: the controller decides, and the partition's leader carries out the change.
 use std::time::Duration;
 
-use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, read_all, ready, topic};
 use model::controller::{AlterReplicas, Code, Command, Outcome, Partition, Placing, ReplicaChange, Terms, Wanted};
 use model::{NodeId, ReplicaId};
 use node::Node;
@@ -156,5 +156,5 @@ async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())
     })
     .await;
-    tokio::time::timeout(PATIENCE, back.stop()).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, back.stop()).await.unwrap();
 }

@@ -297,7 +297,7 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(crate::cluster::world::PATIENCE, Box::pin(there_and_back))
+    tokio::time::timeout(crate::cluster::world::WAIT_TIMEOUT, Box::pin(there_and_back))
         .await
         .expect("the preferred leader leads again");
     assert_eq!(nodes_of(rooms, "t", 0), placed);
@@ -354,7 +354,7 @@ async fn three_founders_shrink_to_one_node_past_a_dead_node_and_an_exclusive_que
 }
 
 async fn until_ok<T>(attempt: impl AsyncFn() -> Result<T, NotBegun>) -> T {
-    let until = tokio::time::Instant::now() + crate::cluster::world::PATIENCE;
+    let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
     loop {
         match attempt().await {
             Ok(value) => return value,

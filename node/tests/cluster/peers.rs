@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, read_all, ready, topic};
 use crate::support::node::until;
 
 /// Answers each request with its own bytes and notes the order in which they came.
@@ -77,7 +77,7 @@ fn directory(node: u32, address: SocketAddr) -> Arc<Directory> {
 /// previous listener has ended.
 async fn echo(address: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<Bytes>>>, Stopper) {
     let mut bound = TcpNet.bind(&address.to_string()).await;
-    let until = tokio::time::Instant::now() + PATIENCE;
+    let until = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while bound.is_err() && tokio::time::Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(20)).await;
         bound = TcpNet.bind(&address.to_string()).await;
@@ -107,7 +107,7 @@ fn frame(head: &[u8], body: Vec<Bytes>) -> Frame {
 
 async fn connected(peers: &Peers) {
     peers.note_heartbeat();
-    let until = tokio::time::Instant::now() + PATIENCE;
+    let until = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while peers.call(NodeId(2), Lane::Append, GroupId(7), frame(&[0], vec![])).await.is_err() {
         assert!(tokio::time::Instant::now() < until, "no connection");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -160,7 +160,7 @@ async fn a_broken_connection_fails_its_requests_and_mends() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, failing).await.expect("requests fail once the other side is gone");
+    timeout(WAIT_TIMEOUT, failing).await.expect("requests fail once the other side is gone");
     let (_, _, _server) = echo(address).await;
     connected(&peers).await;
 }
@@ -181,7 +181,7 @@ async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
     let peers = Peers::new(directory(1, address), Arc::new(TcpNet), Tasks::default(), stop);
     timeout(Duration::from_secs(5), connected(&peers)).await.expect("long before a pause within a frame is too long");
     let mut rest = Vec::new();
-    let ended = timeout(PATIENCE, left.read_to_end(&mut rest)).await;
+    let ended = timeout(WAIT_TIMEOUT, left.read_to_end(&mut rest)).await;
     assert!(ended.is_ok(), "the old connection is open");
 }
 
@@ -197,7 +197,7 @@ async fn any_bytes_close_the_connection_and_the_node_lives() {
         let mut stream = TcpStream::connect(node.addresses().peer).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         let mut rest = Vec::new();
-        let closed = timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
+        let closed = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut rest)).await;
         assert!(closed.is_ok(), "the connection stays open");
     }
     let silent = TcpStream::connect(node.addresses().peer).await.unwrap();

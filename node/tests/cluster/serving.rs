@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use crate::cluster::world::{
-    PATIENCE, World, append, batch, eventually, read_all, read_request, ready, request, topic,
+    WAIT_TIMEOUT, World, append, batch, eventually, read_all, read_request, ready, request, topic,
 };
 use futures::future::join_all;
 use model::controller::Outcome;
@@ -90,7 +90,7 @@ async fn readers_are_woken_and_unknown_partitions_refused() {
     assert!(timeout(Duration::from_millis(300), wake.changed()).await.is_err(), "no news, no wake-up");
     let started = Instant::now();
     let brokers = [&rooms];
-    let (_, woken) = tokio::join!(append(&brokers, partition, "one"), timeout(PATIENCE, wake.changed()));
+    let (_, woken) = tokio::join!(append(&brokers, partition, "one"), timeout(WAIT_TIMEOUT, wake.changed()));
     assert!(woken.is_ok() && started.elapsed() < Duration::from_secs(5));
     let unknown = node::base::PartitionRef { index: model::PartitionIndex(7), ..partition };
     assert_eq!(rooms.log.append(request(unknown, vec![batch(&["x"])])).await, Err(Error::UnknownPartition));
@@ -201,7 +201,7 @@ async fn a_failing_disk_stops_the_node_with_words() {
     world.disks[&1].fail_next_sync();
     let refused = rooms.log.append(request(partition, vec![batch(&["lost"])])).await;
     assert!(refused.is_err(), "an append without a disk was acknowledged: {refused:?}");
-    let why = timeout(PATIENCE, node.failed()).await.unwrap().to_string();
+    let why = timeout(WAIT_TIMEOUT, node.failed()).await.unwrap().to_string();
     assert!(why.contains("storage failed"), "{why}");
     node.stop().await;
 }

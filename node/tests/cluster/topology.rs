@@ -2,7 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::world::{PATIENCE, World, append, eventually, read_all, ready, topic};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, read_all, ready, topic};
 use model::controller::TopologyError;
 use model::controller::topology::{DEFAULT_VHOST, ExchangeSpec, Queue, QueueSpec};
 use model::exchange::{Args, Binding, Destination, Routed};
@@ -92,7 +92,7 @@ async fn exclusive_queues_do_not_outlive_the_process_of_their_connection() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, only_shared).await.expect("its connections end with it");
+    tokio::time::timeout(WAIT_TIMEOUT, only_shared).await.expect("its connections end with it");
     let names = |rooms: &Rooms| -> Vec<String> {
         let image = rooms.image();
         image.topology.vhost(DEFAULT_VHOST).unwrap().queues.keys().map(ToString::to_string).collect()

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::admin::{check, fetch, send};
-use crate::cluster::world::PATIENCE;
+use crate::cluster::world::WAIT_TIMEOUT;
 
 pub struct V1 {
     admin: SocketAddr,
@@ -39,7 +39,7 @@ impl V1 {
 
     /// The response, which must have `status`. A 503 is repeated, since a new leader needs a moment.
     pub async fn expect(&self, status: u16, request: &str, body: &Value) -> Value {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             let (found, value) = self.call(request, body).await;
             if found == status {
@@ -56,7 +56,7 @@ impl V1 {
 
     /// The first version of a page that `holds`.
     pub async fn until(&self, page: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             let value = self.get(page).await;
             if holds(&value) {

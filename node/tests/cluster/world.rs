@@ -25,7 +25,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 /// How long anything may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Disk(SimDisk);
 
@@ -138,7 +138,7 @@ impl World {
 
 /// Waits until `holds`.
 pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     while !holds() {
         assert!(Instant::now() < until, "not in time: {what}");
         sleep(Duration::from_millis(20)).await;
@@ -146,7 +146,7 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 pub async fn ready(rooms: &Rooms) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     let lagging = || rooms.cluster.first_lagging(model::GroupId::CONTROLLER);
     while !rooms.cluster.readiness().ready || lagging().is_some() {
         let why = (rooms.cluster.readiness().reason, lagging());
@@ -193,7 +193,7 @@ pub fn request(partition: PartitionRef, batches: Vec<Bytes>) -> AppendRequest {
 
 /// Appends at whichever node leads, however often that changes.
 pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> AppendResult {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     loop {
         for rooms in nodes {
             match rooms.log.append(request(partition, vec![batch(&[value])])).await {
@@ -220,7 +220,7 @@ pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
 
 /// Reads all values, with their offsets, from the current leader.
 pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, String)> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     let mut refusals = Vec::new();
     loop {
         for rooms in nodes {

@@ -20,14 +20,14 @@ use crate::support::node::{Node, coordinated, set_cluster_config, set_config, st
 
 const GROUP: Str = Str::from_static("g");
 
-type Spots = BTreeSet<(Uuid, i32)>;
+type PartitionSet = BTreeSet<(Uuid, i32)>;
 
 /// The client-side state of a member.
 #[derive(Clone, Debug, Default)]
 struct Member {
     id: Str,
     epoch: i32,
-    has: Spots,
+    has: PartitionSet,
 }
 
 impl Member {
@@ -71,8 +71,9 @@ impl Member {
         self.id = answer.member_id.clone().expect("its id");
         self.epoch = answer.member_epoch;
         let Some(assignment) = &answer.assignment else { return false };
-        let spots = assignment.topic_partitions.iter();
-        let told: Spots = spots.flat_map(|of| of.partitions.iter().map(|index| (of.topic_id, *index))).collect();
+        let topic_partitions = assignment.topic_partitions.iter();
+        let told: PartitionSet =
+            topic_partitions.flat_map(|of| of.partitions.iter().map(|index| (of.topic_id, *index))).collect();
         std::mem::replace(&mut self.has, told.clone()) != told
     }
 

@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use wire::amqp::{Properties, ShortStr};
 
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 pub const AGAIN: Verdict = Verdict::Release { counted: true, delay_ms: None };
 
 pub fn message(text: &str) -> Message {
@@ -99,7 +99,7 @@ impl Consumer {
 
     pub async fn next(&mut self) -> Delivered {
         while self.heard.is_empty() {
-            match timeout(PATIENCE, self.events.recv()).await.expect("a message in time") {
+            match timeout(WAIT_TIMEOUT, self.events.recv()).await.expect("a message in time") {
                 Some(QueueEvent::Delivered(delivered)) => self.heard.extend(delivered),
                 other => panic!("{other:?}"),
             }
@@ -389,7 +389,7 @@ async fn queues_end_by_their_own_rules() {
     let gone = declare(rooms, "gone", Arguments::default()).await;
     let mut consumer = Consumer::of(rooms, &gone, 1).await;
     rooms.queues.delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
-    let heard = timeout(PATIENCE, consumer.events.recv()).await.expect("in time");
+    let heard = timeout(WAIT_TIMEOUT, consumer.events.recv()).await.expect("in time");
     assert!(matches!(heard, Some(QueueEvent::Cancelled(_))), "{heard:?}");
     assert_eq!(queues.publish_to(Permit::node(gone.clone()), message("late")).await, Err(PublishError::NotFound));
 }

@@ -11,7 +11,7 @@ use wire::kafka::messages::{self, AnyRequest, AnyResponse, RequestBody, Response
 use wire::kafka::{ApiKey, frame};
 
 /// The timeout for every response.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Client {
     stream: TcpStream,
@@ -70,7 +70,7 @@ impl Client {
             if let Some(frame) = frame::next_response(&mut self.input, frame::MAX_FRAME_BYTES).expect("a sane length") {
                 return Some(frame);
             }
-            let read = timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await.expect("an answer in time");
+            let read = timeout(WAIT_TIMEOUT, self.stream.read_buf(&mut self.input)).await.expect("an answer in time");
             if read.unwrap_or(0) == 0 {
                 return None;
             }
@@ -84,7 +84,7 @@ impl Client {
 
     /// Reads once more: `Ok(0)` is a clean close, and an error is a reset, which no client mistakes for a response.
     pub async fn end(&mut self) -> std::io::Result<usize> {
-        timeout(PATIENCE, self.stream.read_buf(&mut self.input)).await.expect("an end in time")
+        timeout(WAIT_TIMEOUT, self.stream.read_buf(&mut self.input)).await.expect("an end in time")
     }
 
     fn take_id(&mut self) -> i32 {

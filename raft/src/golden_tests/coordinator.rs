@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::assign::{Assignor, Spot};
+use model::assign::{Assignor, TopicPartition};
 use model::coordinator::share::{ReadTopic, ShareChange, ShareCommand};
 use model::coordinator::transaction::{
     EndTransaction, InitProducer, Marker, Participants, PendingCommit, TransactionChange, TransactionCommand,
@@ -21,10 +21,10 @@ use super::{Golden, check, pin, variants};
 use crate::snapshot::shard_codec;
 
 const MIGRATION: Migration = Migration { upgrades: true, downgrade_max: 200 };
-pub(super) const SPOT: Spot = Spot { topic: TOPIC, partition: PartitionIndex(3) };
+pub(super) const TOPIC_PARTITION: TopicPartition = TopicPartition { topic: TOPIC, partition: PartitionIndex(3) };
 
-fn spots() -> BTreeSet<Spot> {
-    [Spot { partition: PartitionIndex(0), ..SPOT }, SPOT].into()
+fn topic_partitions() -> BTreeSet<TopicPartition> {
+    [TopicPartition { partition: PartitionIndex(0), ..TOPIC_PARTITION }, TOPIC_PARTITION].into()
 }
 
 pub(super) fn who() -> Who {
@@ -47,7 +47,7 @@ fn member() -> Member {
         topics: vec!["orders".to_owned()],
         assignment: vec![1, 2, 3],
         ready: true,
-        owns: Some(spots()),
+        owns: Some(topic_partitions()),
     }
 }
 
@@ -68,7 +68,7 @@ fn join() -> Join {
         protocol_type: "consumer".to_owned(),
         members_max: 1_000,
         gathers: true,
-        embedded: Some(Embedded { topics: vec![(TOPIC, 12)], owned: spots() }),
+        embedded: Some(Embedded { topics: vec![(TOPIC, 12)], owned: topic_partitions() }),
         migration: MIGRATION,
     }
 }
@@ -81,7 +81,7 @@ pub(super) fn beat() -> Beat {
         rebalance_timeout_ms: Some(300_000),
         subscription: Some(subscription()),
         topics: vec![(TOPIC, 12)],
-        owned: Some(spots()),
+        owned: Some(topic_partitions()),
         members_max: 1_000,
         classic: Some(side()),
         named: vec![("orders".to_owned(), TOPIC)],
@@ -105,12 +105,13 @@ fn commands() {
     check("1/coordinator", |golden| {
         let group = || "readers".to_owned();
         let turn = || Turn { group: group(), generation: 7 };
-        let part = Part { member: "member-1".to_owned(), bytes: vec![1, 2, 3], spots: Some(spots()) };
+        let part =
+            Part { member: "member-1".to_owned(), bytes: vec![1, 2, 3], topic_partitions: Some(topic_partitions()) };
         let sync = Sync {
             who: who(),
             protocol_type: Some("consumer".to_owned()),
             protocol: Some("range".to_owned()),
-            assignments: vec![part.clone(), Part { spots: None, ..part }],
+            assignments: vec![part.clone(), Part { topic_partitions: None, ..part }],
         };
         let quiet = Beat { rebalance_timeout_ms: None, subscription: None, owned: None, classic: None, ..beat() };
         let lasting = Offset { retention_ms: None, ..offset() };
@@ -122,9 +123,9 @@ fn commands() {
             EndSync: Command::EndSync(turn());
             Leave: Command::Leave { group: group(), members: vec![who(), Who { instance: None, ..who() }] };
             Expire: Command::Expire(who());
-            Commit: Command::Commit(Commit { who: who(), offsets: vec![(SPOT, offset()), (SPOT, lasting)] });
+            Commit: Command::Commit(Commit { who: who(), offsets: vec![(TOPIC_PARTITION, offset()), (TOPIC_PARTITION, lasting)] });
             DeleteGroup: Command::DeleteGroup(group());
-            DeleteOffsets: Command::DeleteOffsets { group: group(), spots: vec![(SPOT, "orders".to_owned())] };
+            DeleteOffsets: Command::DeleteOffsets { group: group(), topic_partitions: vec![(TOPIC_PARTITION, "orders".to_owned())] };
             ExpireOffsets: Command::ExpireOffsets(Retention { ms: 604_800_000, offsets_max: 1_000 });
             ForgetTopics: Command::ForgetTopics(vec![TOPIC, TopicId::ZERO]);
             Beat: Command::Beat(beat()), Command::Beat(quiet);
@@ -165,16 +166,16 @@ fn consumer() -> Kind {
         subscription: subscription(),
         epoch: 9,
         epoch_before: 8,
-        assigned: spots(),
-        revoking: [SPOT].into(),
+        assigned: topic_partitions(),
+        revoking: [TOPIC_PARTITION].into(),
         classic: Some(side()),
     };
     Kind::Consumer(Consumer {
         epoch: 9,
         members: BTreeMap::from([("member-1".to_owned(), member)]),
         topics: BTreeMap::from([(TOPIC, 12)]),
-        target: BTreeMap::from([("member-1".to_owned(), spots())]),
-        owners: BTreeMap::from([(SPOT, "member-1".to_owned())]),
+        target: BTreeMap::from([("member-1".to_owned(), topic_partitions())]),
+        owners: BTreeMap::from([(TOPIC_PARTITION, "member-1".to_owned())]),
         since_ms: 1_700_000_000_000,
         downgrade_max: 200,
     })
@@ -189,7 +190,7 @@ fn pin_shard(golden: &mut Golden, name: &str, shard: &CoordinatorMachine) {
 #[test]
 fn shard() {
     check("1/coordinator-shard", |golden| {
-        let group = |kind| Group { kind, offsets: BTreeMap::from([(SPOT, offset())]) };
+        let group = |kind| Group { kind, offsets: BTreeMap::from([(TOPIC_PARTITION, offset())]) };
         let phases = [Phase::Empty, Phase::Preparing, Phase::Completing, Phase::Stable];
         let mut groups: BTreeMap<String, Group> =
             phases.iter().map(|phase| (format!("{phase:?}"), group(classic(*phase)))).collect();
@@ -254,7 +255,7 @@ fn transaction_commands() -> Vec<TransactionCommand> {
     }
     // These open the transactions 6 to 9.
     for id in 1..=4 {
-        let participants = Participants { partitions: spots(), groups: ["readers".to_owned()].into() };
+        let participants = Participants { partitions: topic_partitions(), groups: ["readers".to_owned()].into() };
         commands.push(change(id, TransactionChange::Add { producer: producer(id), participants }));
     }
 
@@ -262,7 +263,7 @@ fn transaction_commands() -> Vec<TransactionCommand> {
     let end = EndTransaction { producer: producer(2), outcome, raises_epoch: true, number: Some(7), fresh_id: Some(8) };
     let commit = Commit {
         who: Who { group: "readers".to_owned(), generation: -1, ..Who::default() },
-        offsets: vec![(SPOT, offset())],
+        offsets: vec![(TOPIC_PARTITION, offset())],
     };
     let begin = Begin { number: 6, shard: 3, digest: u128::MAX - 1 };
     commands.extend([

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::harness::*;
 
 const TICK: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn goal(voters: impl IntoIterator<Item = ReplicaId>) -> Goal {
     Goal { voters: voters.into_iter().collect(), learners: BTreeSet::new() }
@@ -36,7 +36,7 @@ async fn step(cluster: &Cluster, goal: &Goal) -> Option<Step> {
 
 /// Steps until the goal is reached; `between` happens after each step.
 async fn drive(cluster: &mut Cluster, goal: &Goal, mut between: impl AsyncFnMut(&mut Cluster, usize)) -> Vec<Step> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + WAIT_TIMEOUT;
     let mut steps = Vec::new();
     loop {
         assert!(Instant::now() < until, "not there: {steps:?}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::command::{Payload, Tag};
 use model::coordinator::{self, Command, Commit, CoordinatorMachine, Join, Member, Offset, Phase, Protocol, Who};
 use model::{PartitionIndex, Reply, TopicId};
@@ -90,11 +90,11 @@ async fn a_late_replica_gets_a_snapshot() {
 fn commits(count: usize) -> Vec<Command> {
     let commit = |number: usize| {
         let who = Who { group: format!("{number:032700}"), generation: -1, ..Who::default() };
-        let spot = Spot { topic: TopicId([1; 16]), partition: PartitionIndex(0) };
+        let topic_partition = TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(0) };
         let metadata = String::new();
         let name = "t".to_owned();
         let offset = Offset { offset: 1, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name };
-        Command::Commit(Commit { who, offsets: vec![(spot, offset)] })
+        Command::Commit(Commit { who, offsets: vec![(topic_partition, offset)] })
     };
     (0..count).map(commit).collect()
 }

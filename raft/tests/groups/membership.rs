@@ -9,13 +9,13 @@ use storage::RowKind;
 
 use crate::harness::*;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Adds `node` as a voter: learner first, promoted when it has caught up.
 async fn join(cluster: &Cluster, leader: &Group, node: u32) {
     cluster.nodes[&node].open(GROUP, cluster.kind, replica(node), None).await.unwrap();
     leader.add_learner(replica(node)).await.unwrap();
-    leader.caught_up(replica(node), PATIENCE).await.unwrap();
+    leader.caught_up(replica(node), WAIT_TIMEOUT).await.unwrap();
     let mut voters = leader.status_now().voters;
     voters.insert(replica(node));
     leader.change_voters(voters).await.unwrap();
@@ -70,7 +70,7 @@ async fn a_learner_is_not_caught_up_before_it_has_the_bytes() {
     let late = leader.caught_up(replica(2), Duration::from_millis(300)).await.unwrap_err();
     assert!(matches!(late, Error::Timeout { .. }), "{late:?}");
     cluster.heal();
-    leader.caught_up(replica(2), PATIENCE).await.unwrap();
+    leader.caught_up(replica(2), WAIT_TIMEOUT).await.unwrap();
     assert!(leader.metrics().matched[&replica(2)] > Some(14));
     assert_eq!(cluster.group(2).is_caught_up(replica(1)), Err(Error::NotLeader { leader: Some(NodeId(1)) }));
     leader.remove_learner(replica(2)).await.unwrap();
@@ -180,7 +180,7 @@ async fn a_replica_does_not_answer_for_another_id() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(group.metrics().last, None, "entries for replica 3.1 must not reach 3.2");
     leader.add_learner(reborn).await.unwrap();
-    leader.caught_up(reborn, PATIENCE).await.unwrap();
+    leader.caught_up(reborn, WAIT_TIMEOUT).await.unwrap();
     leader.change_voters([replica(1), replica(2), reborn].into()).await.unwrap();
     write(&leader, "three").await.unwrap();
     cluster.converge().await;

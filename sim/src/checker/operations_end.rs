@@ -9,7 +9,7 @@ use crate::history::operation::{Action, Kind, Operation};
 use crate::plan::{GRACE, heal_time};
 
 /// A client gives up after three seconds; connecting and waiting for its turn come on top.
-const PATIENCE: Duration = Duration::from_millis(3_500);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// The longest that an operation may take on a healed cluster.
 const SOON: Duration = Duration::from_millis(1_500);
 
@@ -30,9 +30,9 @@ pub fn check(history: &History) -> Vec<String> {
         let took = Duration::from_nanos(operation.time - invoked.time);
         let healed = begun >= heal_time() + GRACE;
         // An idempotent send is retried until it succeeds, as long as the faults last.
-        let patience = if healed { SOON } else { PATIENCE };
+        let timeout = if healed { SOON } else { WAIT_TIMEOUT };
         let retried = !healed && operation.kind == Kind::Ok && matches!(operation.action, Action::Send { .. });
-        if (took > patience && !retried) || (healed && operation.kind == Kind::Info) {
+        if (took > timeout && !retried) || (healed && operation.kind == Kind::Info) {
             let error = operation.error.as_deref().unwrap_or("in the end with success");
             violations.push(format!("{} ended after {took:?}: {error}", words(invoked)));
         }

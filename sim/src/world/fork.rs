@@ -26,7 +26,7 @@ use crate::workload::SharedHistory;
 const TOPIC: &str = "forked";
 const WRITE_EVERY: Duration = Duration::from_millis(10);
 /// The longest that one step of the run may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough for a replica to be quarantined and replaced.
 const TOGETHER: Duration = Duration::from_secs(10);
 
@@ -119,10 +119,12 @@ impl World {
     }
 
     fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
-        let until = self.now() + PATIENCE;
+        let until = self.now() + WAIT_TIMEOUT;
         while !holds(self) {
             if self.now() >= until {
-                return Err(format!("the fork does not come about: {PATIENCE:?} pass before {what}; {PROVES_NOTHING}"));
+                return Err(format!(
+                    "the fork does not come about: {WAIT_TIMEOUT:?} pass before {what}; {PROVES_NOTHING}"
+                ));
             }
             self.step().map_err(|error| format!("{HOST_FAILED}: {error}"))?;
         }

@@ -15,8 +15,8 @@ fn at(now_ms: i64) -> At {
     At { index: 1, term: 1, leader_ts: now_ms }
 }
 
-fn spot(topic: u8, partition: i32) -> Spot {
-    Spot { topic: TopicId([topic; 16]), partition: PartitionIndex(partition) }
+fn topic_partition(topic: u8, partition: i32) -> TopicPartition {
+    TopicPartition { topic: TopicId([topic; 16]), partition: PartitionIndex(partition) }
 }
 
 fn subscription(topics: &[u8]) -> Subscription {
@@ -32,9 +32,9 @@ struct Client {
     instance: Option<String>,
     epoch: i32,
     topics: Vec<u8>,
-    reads: BTreeSet<Spot>,
+    reads: BTreeSet<TopicPartition>,
     /// The last assignment received, until the client applies it in `take_up`.
-    told: Option<BTreeSet<Spot>>,
+    told: Option<BTreeSet<TopicPartition>>,
 }
 
 impl Client {
@@ -139,11 +139,11 @@ fn settle(group: &mut Consumer, clients: &mut [Client]) -> usize {
 }
 
 fn read_once(clients: &[Client]) -> Result<(), TestCaseError> {
-    let mut readers: BTreeMap<Spot, &str> = BTreeMap::new();
+    let mut readers: BTreeMap<TopicPartition, &str> = BTreeMap::new();
     for client in clients {
-        for spot in &client.reads {
-            if let Some(other) = readers.insert(*spot, &client.id) {
-                return Err(TestCaseError::fail(format!("{spot:?} is read by {other} and {}", client.id)));
+        for topic_partition in &client.reads {
+            if let Some(other) = readers.insert(*topic_partition, &client.id) {
+                return Err(TestCaseError::fail(format!("{topic_partition:?} is read by {other} and {}", client.id)));
             }
         }
     }
@@ -232,7 +232,10 @@ fn a_rolling_restart_moves_nothing_that_need_not_move() {
         settle(&mut group, &mut clients);
         for number in kept {
             let gained = clients[number].reads.difference(&before[number]);
-            assert!(gained.clone().all(|spot| before[restarted].contains(spot)), "m{number} got {gained:?}");
+            assert!(
+                gained.clone().all(|topic_partition| before[restarted].contains(topic_partition)),
+                "m{number} got {gained:?}"
+            );
             assert_eq!(clients[number].reads.len(), 3);
         }
     }
@@ -268,7 +271,7 @@ fn new_partitions_and_deleted_topics_change_the_target() {
     clients[0].hear(&answer);
     clients[0].take_up();
     let answer = heartbeat(&mut group, Beat { subscription: None, topics: Vec::new(), ..clients[0].beat(true) });
-    assert_eq!(answer.unwrap().assigned, Some((0..8).map(|partition| spot(1, partition)).collect()));
+    assert_eq!(answer.unwrap().assigned, Some((0..8).map(|partition| topic_partition(1, partition)).collect()));
 }
 
 #[derive(Clone, Debug)]
@@ -349,10 +352,11 @@ proptest! {
         }
         settle(&mut group, &mut clients);
         read_once(&clients)?;
-        let read: BTreeSet<Spot> = clients.iter().flat_map(|client| client.reads.iter().copied()).collect();
+        let read: BTreeSet<TopicPartition> = clients.iter().flat_map(|client| client.reads.iter().copied()).collect();
         let subscribed = |topic: u8| clients.iter().any(|client| client.topics.contains(&topic));
         let all = TOPICS.iter().zip(1u8..).filter(|(_, topic)| subscribed(*topic));
-        let wanted: BTreeSet<Spot> = all.flat_map(|((_, count), topic)| (0..*count).map(move |partition| spot(topic, partition))).collect();
+        let wanted: BTreeSet<TopicPartition> =
+            all.flat_map(|((_, count), topic)| (0..*count).map(move |index| topic_partition(topic, index))).collect();
         prop_assert_eq!(read, wanted);
         prop_assert!(clients.iter().all(|client| client.epoch == group.epoch));
     }

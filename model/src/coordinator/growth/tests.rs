@@ -27,14 +27,14 @@ pub(in crate::coordinator) fn who(group: &str, member: &str, generation: i32) ->
     Who { group: group.to_owned(), member: member.to_owned(), instance: None, generation }
 }
 
-pub(in crate::coordinator) fn spot(partition: i32) -> Spot {
-    Spot { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
+pub(in crate::coordinator) fn topic_partition(partition: i32) -> TopicPartition {
+    TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
 }
 
 pub(in crate::coordinator) fn commit(group: &str, partition: i32, metadata_bytes: usize) -> Command {
     let (metadata, name) = ("x".repeat(metadata_bytes), "t".to_owned());
     let offset = Offset { offset: 1, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name };
-    Command::Commit(Commit { who: who(group, "", -1), offsets: vec![(spot(partition), offset)] })
+    Command::Commit(Commit { who: who(group, "", -1), offsets: vec![(topic_partition(partition), offset)] })
 }
 
 pub(in crate::coordinator) fn join(group: &str, member: &str, metadata_bytes: usize) -> Command {
@@ -105,7 +105,7 @@ fn a_full_shard_refuses_what_begins_and_lets_the_rest_go_on() {
     assert_eq!(admit(&commit("new", 0, 0)), Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize)));
     assert_eq!(admit(&join("new", "m", 10)), Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)));
     assert_eq!(admit(&beat("m", JOINS)), Err(GrowthRefusal::Full(Code::GroupMaxSizeReached)));
-    let assignments = vec![Part { member: "m".to_owned(), bytes: vec![0; 1_000], spots: None }];
+    let assignments = vec![Part { member: "m".to_owned(), bytes: vec![0; 1_000], topic_partitions: None }];
     let sync = Sync { who: who("old", "m", 1), protocol_type: None, protocol: None, assignments };
     let goes_on = [
         commit("full", 0, 10),
@@ -130,8 +130,10 @@ fn above_the_last_bound_nothing_grows_until_something_goes() {
         Err(GrowthRefusal::Full(Code::InvalidCommitOffsetSize))
     );
     assert_eq!(machine.admit(&commit("full", 0, 1_000), &mut tally), Ok(0), "an existing offset may change");
-    let gone =
-        Command::DeleteOffsets { group: "full".to_owned(), spots: (0..2).map(|n| (spot(n), String::new())).collect() };
+    let gone = Command::DeleteOffsets {
+        group: "full".to_owned(),
+        topic_partitions: (0..2).map(|n| (topic_partition(n), String::new())).collect(),
+    };
     assert_eq!(machine.admit(&gone, &mut tally), Ok(0));
     machine.apply(NOW, gone);
     tally.landed(0);

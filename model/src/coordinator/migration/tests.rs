@@ -6,24 +6,24 @@ use proptest::prelude::*;
 use super::super::growth::tests::counted;
 use super::super::{Command, CoordinatorMachine, Part, Reply};
 use super::*;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::ids::PartitionIndex;
 
 const PARTITIONS: i32 = 6;
 const TOPIC: TopicId = TopicId([1; 16]);
 const BOTH_WAYS: Migration = Migration { upgrades: true, downgrade_max: 8 };
 
-fn spot(partition: i32) -> Spot {
-    Spot { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
+fn topic_partition(partition: i32) -> TopicPartition {
+    TopicPartition { topic: TopicId([1; 16]), partition: PartitionIndex(partition) }
 }
 
 /// Encodes a classic client's metadata or assignment: one byte per partition number.
-fn bytes(spots: &BTreeSet<Spot>) -> Vec<u8> {
-    spots.iter().map(|spot| spot.partition.0 as u8).collect()
+fn bytes(topic_partitions: &BTreeSet<TopicPartition>) -> Vec<u8> {
+    topic_partitions.iter().map(|topic_partition| topic_partition.partition.0 as u8).collect()
 }
 
-fn spots(bytes: &[u8]) -> BTreeSet<Spot> {
-    bytes.iter().map(|partition| spot(i32::from(*partition))).collect()
+fn topic_partitions(bytes: &[u8]) -> BTreeSet<TopicPartition> {
+    bytes.iter().map(|partition| topic_partition(i32::from(*partition))).collect()
 }
 
 /// What a client of the classic protocol does next.
@@ -50,7 +50,7 @@ struct Client {
     stage: Stage,
     /// Generation or epoch.
     epoch: i32,
-    reads: BTreeSet<Spot>,
+    reads: BTreeSet<TopicPartition>,
 }
 
 #[derive(Default)]
@@ -150,8 +150,8 @@ impl Run {
         let share = match self.machine.sync_answer(&client.who()) {
             None => return,
             Some(Err(code)) => return client.suffers(Some(code)),
-            Some(Ok(Share::Bytes(bytes))) => spots(&bytes),
-            Some(Ok(Share::Spots(spots))) => spots,
+            Some(Ok(Share::Bytes(bytes))) => topic_partitions(&bytes),
+            Some(Ok(Share::Partitions(topic_partitions))) => topic_partitions,
         };
         // A cooperative client confirms a revocation by rejoining.
         client.stage = if client.reads.is_subset(&share) { Stage::Reads } else { Stage::Joins };
@@ -190,13 +190,16 @@ impl Run {
 
 /// Assigns round robin, but leaves out each partition that another member still owns, as a cooperative assignor does.
 fn assign(joined: &Joined<'_>) -> Vec<Part> {
-    let members: Vec<(String, BTreeSet<Spot>)> =
-        joined.members().map(|(id, _, metadata)| (id.clone(), spots(&metadata))).collect();
-    let part = |(place, (id, _)): (usize, &(String, BTreeSet<Spot>))| {
-        let free = |spot: &Spot| members.iter().all(|(other, owned)| other == id || !owned.contains(spot));
+    let members: Vec<(String, BTreeSet<TopicPartition>)> =
+        joined.members().map(|(id, _, metadata)| (id.clone(), topic_partitions(&metadata))).collect();
+    let part = |(place, (id, _)): (usize, &(String, BTreeSet<TopicPartition>))| {
+        let free = |topic_partition: &TopicPartition| {
+            members.iter().all(|(other, owned)| other == id || !owned.contains(topic_partition))
+        };
         let turn = |partition: &i32| *partition as usize % members.len() == place;
-        let spots: BTreeSet<Spot> = (0..PARTITIONS).filter(turn).map(spot).filter(free).collect();
-        Part { member: id.clone(), bytes: bytes(&spots), spots: Some(spots) }
+        let topic_partitions: BTreeSet<TopicPartition> =
+            (0..PARTITIONS).filter(turn).map(topic_partition).filter(free).collect();
+        Part { member: id.clone(), bytes: bytes(&topic_partitions), topic_partitions: Some(topic_partitions) }
     };
     members.iter().enumerate().map(part).collect()
 }
@@ -245,11 +248,11 @@ impl Client {
 }
 
 fn read_once(clients: &[Client]) -> Result<(), TestCaseError> {
-    let mut readers: BTreeMap<Spot, usize> = BTreeMap::new();
+    let mut readers: BTreeMap<TopicPartition, usize> = BTreeMap::new();
     for client in clients {
-        for spot in &client.reads {
-            let other = readers.insert(*spot, client.number);
-            prop_assert!(other.is_none(), "{spot:?} is read by {other:?} and {}", client.number);
+        for topic_partition in &client.reads {
+            let other = readers.insert(*topic_partition, client.number);
+            prop_assert!(other.is_none(), "{topic_partition:?} is read by {other:?} and {}", client.number);
         }
     }
     Ok(())

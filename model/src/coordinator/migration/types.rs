@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::coordinator::Protocol;
 use crate::ids::TopicId;
 
@@ -23,7 +23,7 @@ pub struct Embedded {
     /// The subscribed topics that exist, with their partition counts.
     pub topics: Vec<(TopicId, i32)>,
     /// The partitions that the member keeps reading while it joins; empty with eager assignors.
-    pub owned: BTreeSet<Spot>,
+    pub owned: BTreeSet<TopicPartition>,
 }
 
 /// The state of a classic member in a consumer-protocol group.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::coordinator::consumer::LEAVES;
-use crate::coordinator::growth::tests::{beat, commit, counted, join, spot, who};
+use crate::coordinator::growth::tests::{beat, commit, counted, join, topic_partition, who};
 use crate::coordinator::transaction::{PendingCommit, TransactionCommand};
 use crate::coordinator::{Bounds, Command, Reply, Retention, Sync};
 use crate::transaction::{Begin, ProducerEpoch};
@@ -60,8 +60,8 @@ impl Shard {
 }
 
 fn assigned(epoch: i32, partitions: &[i32]) -> Result<Beaten, Code> {
-    let spots: BTreeSet<Spot> = partitions.iter().copied().map(spot).collect();
-    Ok(Beaten { epoch, assigned: Some(spots) })
+    let topic_partitions: BTreeSet<TopicPartition> = partitions.iter().copied().map(topic_partition).collect();
+    Ok(Beaten { epoch, assigned: Some(topic_partitions) })
 }
 
 #[test]
@@ -81,7 +81,10 @@ fn members_get_partitions_at_once_and_share_them_when_they_are_more() {
     let members = ["a", "c"].map(|id| (id.to_owned(), BTreeSet::from([TOPIC]))).to_vec();
     assert_eq!(shard.apply(Command::Refresh { group: "g".to_owned(), topics: vec![(TOPIC, 4)], members }), OK);
     let target = &shard.group().unwrap().membership.target;
-    assert_eq!([&target["a"], &target["c"]], [&BTreeSet::from([0, 2].map(spot)), &BTreeSet::from([1, 3].map(spot))]);
+    assert_eq!(
+        [&target["a"], &target["c"]],
+        [&BTreeSet::from([0, 2].map(topic_partition)), &BTreeSet::from([1, 3].map(topic_partition))]
+    );
 }
 
 #[test]
@@ -110,7 +113,10 @@ fn requests_of_other_kinds_are_refused_as_in_kafka_and_change_nothing() {
         (Command::Beat(Beat { who: who("g", "m", JOINS), ..consumer }), Reply::Beaten(Err(not_found))),
         (commit("g", 0, 0), Reply::Done(Err(not_found))),
         (Command::Transaction(Named(pending)), Reply::Pending(Err(not_found.into()))),
-        (Command::DeleteOffsets { group: group(), spots: vec![(spot(0), group())] }, Reply::Each(vec![Err(not_found)])),
+        (
+            Command::DeleteOffsets { group: group(), topic_partitions: vec![(topic_partition(0), group())] },
+            Reply::Each(vec![Err(not_found)]),
+        ),
         (Command::Sync(sync), Reply::Done(Err(unknown))),
         (Command::Leave { group: group(), members: vec![who("g", "a", 1)] }, Reply::Each(vec![Err(unknown)])),
     ];

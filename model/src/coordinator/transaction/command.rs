@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::coordinator::{Code, Commit};
 use crate::transaction::{Begin, End, Outcome, ProducerEpoch};
 
@@ -79,7 +79,7 @@ impl EndTransaction {
 /// The partitions and groups that get a transaction's markers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Participants {
-    pub partitions: BTreeSet<Spot>,
+    pub partitions: BTreeSet<TopicPartition>,
     pub groups: BTreeSet<String>,
 }
 

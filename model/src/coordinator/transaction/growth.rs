@@ -13,7 +13,7 @@ use crate::size::stored;
 /// Bytes of a transactional id, or of an open row, without texts and participants.
 const ROW_BYTES: usize = 640;
 /// Bytes of a partition by its topic's id.
-const SPOT_BYTES: usize = 112;
+const TOPIC_PARTITION_BYTES: usize = 112;
 /// Bytes of a pending offset without its partition and its texts.
 const OFFSET_BYTES: usize = 256;
 
@@ -23,7 +23,7 @@ fn text_bytes(text: &impl Serialize) -> usize {
 }
 
 fn offset_bytes(offset: &Offset) -> usize {
-    OFFSET_BYTES + SPOT_BYTES + text_bytes(&offset.name) + text_bytes(&offset.metadata)
+    OFFSET_BYTES + TOPIC_PARTITION_BYTES + text_bytes(&offset.name) + text_bytes(&offset.metadata)
 }
 
 impl Participants {
@@ -32,7 +32,7 @@ impl Participants {
     }
 
     fn stored_bytes(&self) -> usize {
-        self.partitions.len() * SPOT_BYTES + self.groups.iter().map(text_bytes).sum::<usize>()
+        self.partitions.len() * TOPIC_PARTITION_BYTES + self.groups.iter().map(text_bytes).sum::<usize>()
     }
 
     fn without(&self, known: &Self) -> Self {

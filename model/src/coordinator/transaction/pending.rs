@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{Marker, PendingCommit, TransactionCode};
 use crate::apply::At;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::coordinator::{Code, Commit, CoordinatorMachine, Offset};
 use crate::limits::ENDED_PRODUCERS_PER_SHARD;
 use crate::planted::{self, Bug};
@@ -31,7 +31,8 @@ pub(super) struct PendingOffset {
     producer_id: i64,
     /// Of the entry that wrote the offset.
     index: u64,
-    spot: Spot,
+    #[serde(rename = "spot")]
+    topic_partition: TopicPartition,
     pub(super) offset: Offset,
 }
 
@@ -64,8 +65,8 @@ impl PendingOffsets {
     }
 
     /// The partitions of a group that have a pending offset.
-    pub(in crate::coordinator) fn spots(&self, group: &str) -> BTreeSet<Spot> {
-        self.offsets.get(group).into_iter().flatten().map(|pending| pending.spot).collect()
+    pub(in crate::coordinator) fn topic_partitions(&self, group: &str) -> BTreeSet<TopicPartition> {
+        self.offsets.get(group).into_iter().flatten().map(|pending| pending.topic_partition).collect()
     }
 
     /// Refuses a commit that comes after its transaction's marker, or after a later transaction's commit.
@@ -95,8 +96,8 @@ impl PendingOffsets {
 
 impl CoordinatorMachine {
     /// The partitions for which OffsetFetch with `require_stable` answers UNSTABLE_OFFSET_COMMIT.
-    pub fn unstable_offsets(&self, group: &str) -> BTreeSet<Spot> {
-        self.sections.pending.spots(group)
+    pub fn unstable_offsets(&self, group: &str) -> BTreeSet<TopicPartition> {
+        self.sections.pending.topic_partitions(group)
     }
 
     /// The transactions whose markers this shard waits for, by producer id.
@@ -133,11 +134,13 @@ impl CoordinatorMachine {
         let opened = || OpenOffsets { producer, begin, since_ms: at.leader_ts, groups: BTreeSet::new() };
         self.sections.pending.open.entry(producer.id).or_insert_with(opened).groups.insert(who.group.clone());
 
-        let offsets: BTreeMap<Spot, Offset> = offsets.into_iter().collect();
-        self.take_pending(&who.group, |old| old.producer_id == producer.id && offsets.contains_key(&old.spot));
-        for (spot, offset) in offsets {
+        let offsets: BTreeMap<TopicPartition, Offset> = offsets.into_iter().collect();
+        self.take_pending(&who.group, |old| {
+            old.producer_id == producer.id && offsets.contains_key(&old.topic_partition)
+        });
+        for (topic_partition, offset) in offsets {
             self.offset_count += offset.weight();
-            let pending = PendingOffset { producer_id: producer.id, index: at.index, spot, offset };
+            let pending = PendingOffset { producer_id: producer.id, index: at.index, topic_partition, offset };
             self.sections.pending.offsets.entry(who.group.clone()).or_default().push(pending);
         }
         Ok(())
@@ -153,9 +156,16 @@ impl CoordinatorMachine {
             if end.outcome == Outcome::Abort || own.is_empty() {
                 continue;
             }
-            let written: BTreeMap<Spot, u64> = own.iter().map(|pending| (pending.spot, pending.index)).collect();
-            self.take_pending(&group, |other| written.get(&other.spot).is_some_and(|index| other.index < *index));
-            self.store_offsets(at, group, own.into_iter().map(|pending| (pending.spot, pending.offset)).collect());
+            let written: BTreeMap<TopicPartition, u64> =
+                own.iter().map(|pending| (pending.topic_partition, pending.index)).collect();
+            self.take_pending(&group, |other| {
+                written.get(&other.topic_partition).is_some_and(|index| other.index < *index)
+            });
+            self.store_offsets(
+                at,
+                group,
+                own.into_iter().map(|pending| (pending.topic_partition, pending.offset)).collect(),
+            );
         }
     }
 
@@ -175,8 +185,8 @@ impl CoordinatorMachine {
     }
 
     /// Drops pending offsets of a group that are overwritten or deleted.
-    pub(in crate::coordinator) fn drop_pending(&mut self, group: &str, is_gone: impl Fn(&Spot) -> bool) {
-        self.take_pending(group, |pending| is_gone(&pending.spot));
+    pub(in crate::coordinator) fn drop_pending(&mut self, group: &str, is_gone: impl Fn(&TopicPartition) -> bool) {
+        self.take_pending(group, |pending| is_gone(&pending.topic_partition));
     }
 
     fn take_pending(&mut self, group: &str, wanted: impl Fn(&PendingOffset) -> bool) -> Vec<PendingOffset> {

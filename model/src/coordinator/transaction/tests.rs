@@ -9,7 +9,7 @@ use super::TransactionCode::{
     ConcurrentTransactions, Full, InvalidId, InvalidProducerIdMapping, InvalidTimeout, InvalidTxnState, ProducerFenced,
 };
 use super::*;
-use crate::assign::Spot;
+use crate::assign::TopicPartition;
 use crate::coordinator::growth::tests::counted;
 use crate::coordinator::{Code, Command, Commit, GrowthRefusal, Offset, Who};
 use crate::ids::{PartitionIndex, TopicId};
@@ -31,12 +31,12 @@ fn pair(id: i64, epoch: i16) -> ProducerEpoch {
     ProducerEpoch { id, epoch }
 }
 
-fn spot(partition: i32) -> Spot {
-    Spot { topic: TopicId([255; 16]), partition: PartitionIndex(partition) }
+fn topic_partition(partition: i32) -> TopicPartition {
+    TopicPartition { topic: TopicId([255; 16]), partition: PartitionIndex(partition) }
 }
 
 fn partitions(numbers: std::ops::Range<i32>) -> Participants {
-    Participants { partitions: numbers.map(spot).collect(), groups: BTreeSet::new() }
+    Participants { partitions: numbers.map(topic_partition).collect(), groups: BTreeSet::new() }
 }
 
 fn group() -> Participants {
@@ -48,7 +48,7 @@ fn outside(partition: i32, offset: i64) -> Commit {
     let offset = Offset { offset, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name };
     Commit {
         who: Who { group: GROUP.to_owned(), generation: -1, ..Who::default() },
-        offsets: vec![(spot(partition), offset)],
+        offsets: vec![(topic_partition(partition), offset)],
     }
 }
 

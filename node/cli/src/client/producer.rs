@@ -20,19 +20,19 @@ pub struct Producer {
     id: i64,
     epoch: i16,
     sequences: BTreeMap<(String, i32), i32>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Producer {
-    /// Takes a producer id from the cluster. `patience` is how long one batch is tried.
-    pub async fn new(client: Client, patience: Duration) -> Result<Self, Error> {
+    /// Takes a producer id from the cluster. `timeout` is how long one batch is tried.
+    pub async fn new(client: Client, timeout: Duration) -> Result<Self, Error> {
         let request = InitProducerIdRequest { transaction_timeout_ms: 60_000, ..Default::default() };
         let code = |code: i16| ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
         let answer = client.call(&request, |response| code(response.error_code)).await?;
         Error::check(answer.error_code)?;
         let id = answer.producer_id;
         let epoch = answer.producer_epoch;
-        Ok(Self { client, id, epoch, sequences: BTreeMap::new(), patience })
+        Ok(Self { client, id, epoch, sequences: BTreeMap::new(), timeout })
     }
 
     /// Writes the records of `batch` to a partition and gives the offset of the first, once a majority has them on
@@ -67,7 +67,7 @@ impl Producer {
     async fn deliver(&self, topic: &str, partition: i32, batch: BatchBuilder) -> Result<i64, Error> {
         let sequence = self.sequences.get(&(topic.to_owned(), partition)).copied().unwrap_or(0);
         let bytes = batch.producer(self.id, self.epoch, sequence).build()?;
-        let mut backoff = Backoff::new(self.patience);
+        let mut backoff = Backoff::new(self.timeout);
         loop {
             match self.client.produce(topic, partition, -1, bytes.clone()).await {
                 Err(error) if error.is_retriable() => {

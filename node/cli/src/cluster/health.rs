@@ -33,8 +33,8 @@ struct Health {
     archive: Option<ArchiveHealth>,
 }
 
-/// Polls until the cluster is healthy or `patience` runs out, and prints what is missing on standard error.
-pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::Result<ExitCode> {
+/// Polls until the cluster is healthy or `timeout` runs out, and prints what is missing on standard error.
+pub async fn run(address: &str, timeout: Duration, format: Format) -> anyhow::Result<ExitCode> {
     http::parse(address)?;
     let started = Instant::now();
     let mut awaited = String::new();
@@ -42,7 +42,7 @@ pub async fn run(address: &str, patience: Duration, format: Format) -> anyhow::R
         let unreached =
             |error| Health { problems: vec![format!("cannot query the cluster: {error:#}")], ..Health::default() };
         let health = check(address).await.unwrap_or_else(unreached);
-        let Some(problem) = health.problems.first().filter(|_| started.elapsed() < patience) else { break health };
+        let Some(problem) = health.problems.first().filter(|_| started.elapsed() < timeout) else { break health };
         if *problem != awaited && format == Format::Table {
             eprintln!("waiting: {problem}");
             awaited.clone_from(problem);

@@ -227,7 +227,7 @@ impl Fleet {
             let news = tokio::select! {
                 Some(exit) = self.exited.recv() => News::Exit(exit),
                 Some((id, pid)) = self.readied.recv() => News::Ready { id, pid },
-                () = patience(deadline) => {
+                () = await_deadline(deadline) => {
                     self.stopping = Some(Instant::now() + STOP_TIMEOUT);
                     self.nodes.iter().filter_map(|node| node.child.as_ref()).for_each(Child::kill);
                     continue;
@@ -319,7 +319,7 @@ impl Fleet {
     }
 }
 
-async fn patience(deadline: Option<Instant>) {
+async fn await_deadline(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,

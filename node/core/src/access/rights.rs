@@ -163,7 +163,9 @@ impl Guarded for coordinator::Command {
             Self::Leave { group, .. } => (Read, group, Vec::new()),
             Self::Commit(commit) => return commit.rights(operation, image),
             Self::DeleteGroup(group) => (Delete, group, Vec::new()),
-            Self::DeleteOffsets { group, spots } => (Delete, group, spots.iter().map(|(_, topic)| topic).collect()),
+            Self::DeleteOffsets { group, topic_partitions } => {
+                (Delete, group, topic_partitions.iter().map(|(_, topic)| topic).collect())
+            }
             _ => return vec![EVERYTHING],
         };
         let mut rights = vec![operation.on(Resource::group(group))];

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::base::Context;
 use crate::groups::coordinator::Coordinator;
 use crate::log::entries::{answer, pack, time_for};
-use crate::log::linger::{Linger, Patience};
+use crate::log::linger::{Linger, LingerLimits};
 use crate::log::retention;
 use crate::router::partition::Placement;
 use crate::router::shard::ShardHandle;
@@ -144,7 +144,7 @@ impl Actor for Partition {
         self.context.router.insert(local.clone());
         Ok(State {
             local,
-            linger: Linger::new(Patience::LEADER),
+            linger: Linger::new(LingerLimits::LEADER),
             timed: false,
             waking: false,
             without_quorum: None,

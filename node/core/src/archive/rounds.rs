@@ -11,8 +11,8 @@ use super::archiver::Archiver;
 use super::copying::{Purpose, RoundError};
 use super::error::FormatError;
 use super::place::Archive;
+use super::session::{ArchiverSession, Basis};
 use super::status;
-use super::term::{Basis, Term};
 use crate::backup::CopyError;
 use crate::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
 use crate::seams::Stop;
@@ -59,10 +59,10 @@ impl Archiver {
         loop {
             if self.is_elected().await {
                 // In the task of the rounds, the upkeep's blocking work would lengthen their pauses.
-                let term = Arc::new(Term::new(self.clone()));
+                let session = Arc::new(ArchiverSession::new(self.clone()));
                 let mut upkeep = JoinSet::new();
-                upkeep.spawn(self.cluster.tasks.endless("archive upkeep", term.clone().keep_up()));
-                Box::pin(term.run_rounds()).await;
+                upkeep.spawn(self.cluster.tasks.endless("archive upkeep", session.clone().keep_up()));
+                Box::pin(session.run_rounds()).await;
             } else {
                 self.stand_by().await;
             }
@@ -121,7 +121,7 @@ impl Archiver {
     }
 }
 
-impl Term {
+impl ArchiverSession {
     /// Ends when another node is the archiver, or has been meanwhile.
     async fn run_rounds(&self) {
         let archiver = &self.archiver;

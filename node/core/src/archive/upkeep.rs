@@ -12,7 +12,7 @@ use super::copying::{PROBES, Purpose, RoundError};
 use super::error::FormatError;
 use super::listing::Listing;
 use super::place::Archive;
-use super::term::{Basis, Term};
+use super::session::{ArchiverSession, Basis};
 use crate::rpc::requests::Sizes;
 
 /// A pass lists the archive, so it follows a round only after this part of `keep`, or after an hour.
@@ -26,7 +26,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const GENERATION_BYTES_MIN: u64 = 1 << 30;
 
 struct Upkeep {
-    term: Arc<Term>,
+    session: Arc<ArchiverSession>,
     ages: Ages,
     /// The first round has compared the points, or begun a generation.
     compared: Instant,
@@ -34,9 +34,9 @@ struct Upkeep {
     unpruned: Option<(String, Instant)>,
 }
 
-impl Term {
+impl ArchiverSession {
     pub(super) async fn keep_up(self: Arc<Self>) {
-        let mut upkeep = Upkeep { term: self.clone(), ages: Ages::default(), compared: self.began, unpruned: None };
+        let mut upkeep = Upkeep { session: self.clone(), ages: Ages::default(), compared: self.began, unpruned: None };
         let mut passed: Option<Instant> = None;
         let mut interval_max = PASS_INTERVAL_MAX;
         loop {
@@ -64,7 +64,7 @@ impl Term {
 /// A term also ends in the middle of a copy.
 impl Drop for Upkeep {
     fn drop(&mut self) {
-        let mut state = self.term.archiver.state();
+        let mut state = self.session.archiver.state();
         state.renewal = None;
         state.report.upkeep_error = None;
     }
@@ -72,17 +72,17 @@ impl Drop for Upkeep {
 
 impl Upkeep {
     fn keep(&self) -> Duration {
-        Duration::from_millis(self.term.archiver.settings().keep_ms)
+        Duration::from_millis(self.session.archiver.settings().keep_ms)
     }
 
     /// The present chain, unless the next round replaces it.
     fn chain(&self) -> Option<Chain> {
-        let head = self.term.head.lock();
+        let head = self.session.head.lock();
         head.chain().filter(|_| head.replacement.is_none()).cloned()
     }
 
     async fn pass(&mut self, archive: &Archive) -> Result<(), RoundError> {
-        let archiver = self.term.archiver.clone();
+        let archiver = self.session.archiver.clone();
         // A listing from before the chain's last point would lack that point.
         let chain = self.chain();
         let listing = archive.list(&archiver.cluster.cluster_id()).await?;
@@ -90,7 +90,7 @@ impl Upkeep {
 
         if let Some(chain) = chain {
             match self.check(archive, &listing, &chain).await {
-                Err(error @ FormatError::Damaged { .. }) => self.term.note_damage(archive, &error).await?,
+                Err(error @ FormatError::Damaged { .. }) => self.session.note_damage(archive, &error).await?,
                 checked => checked?,
             }
         }
@@ -107,10 +107,10 @@ impl Upkeep {
     }
 
     async fn check(&mut self, archive: &Archive, listing: &Listing, chain: &Chain) -> Result<(), FormatError> {
-        let unread = self.term.head.lock().unread.clone();
+        let unread = self.session.head.lock().unread.clone();
         if let Some(first) = unread.filter(|first| first.generation == chain.generation) {
             archive.read_back(listing, &first, &mut |_, _| Ok(()), &|_| ()).await?;
-            self.term.head.lock().unread.take_if(|unread| *unread == first);
+            self.session.head.lock().unread.take_if(|unread| *unread == first);
         }
 
         if let Some(last) = chain.last.as_ref().filter(|_| self.compared.elapsed() >= DAY) {
@@ -126,7 +126,7 @@ impl Upkeep {
         }
 
         // Pruning reads a whole generation before it deletes, so it is neither begun in vain nor repeated at once.
-        let keep_ms = self.term.archiver.settings().keep_ms;
+        let keep_ms = self.session.archiver.settings().keep_ms;
         let ages = &self.ages;
         let (pruned, delay) = match archive.store.delete(&format!("{PROBES}absent")).await {
             Ok(()) => {
@@ -141,7 +141,7 @@ impl Upkeep {
             Ok(0) => {}
             Ok(objects) => tracing::info!(objects, "deleted expired objects from the archive"),
             Err(error) => {
-                self.term.note_damage(archive, &error).await?;
+                self.session.note_damage(archive, &error).await?;
                 self.unpruned = Some((format!("cannot delete old recovery points: {error}"), Instant::now() + delay));
             }
         }
@@ -150,7 +150,7 @@ impl Upkeep {
 
     /// A generation of one point holds nothing that the cluster has deleted, and a partial cluster gives no new one.
     async fn is_spent(&self, chain: &Chain) -> bool {
-        let archiver = &self.term.archiver;
+        let archiver = &self.session.archiver;
         let (Some(first), Some(last)) = (&chain.first, &chain.last) else { return false };
         if first == last || last.is_partial {
             return false;
@@ -171,14 +171,14 @@ impl Upkeep {
     }
 
     async fn renew(&self, archive: &Archive, old: Chain) -> Result<(), RoundError> {
-        let archiver = &self.term.archiver;
+        let archiver = &self.session.archiver;
         let empty = archive.begin(&archive.list(&old.generation.cluster_id).await?);
         let copied = archiver.copy(archive, empty, Purpose::Renewal).await;
         archiver.state().renewal = None;
 
         let chain = copied?;
         tracing::info!(generation = %chain.generation, "completed a new archive generation (full backup)");
-        let mut head = self.term.head.lock();
+        let mut head = self.session.head.lock();
         head.unread.clone_from(&chain.first);
         head.replacement = Some((old.generation, Basis::Chain(Box::new(chain))));
         Ok(())

@@ -145,9 +145,9 @@ impl Survey<'_> {
         loop {
             let look = self.nodes.look(&mut self.required).await?;
             let is_hopeless = self.is_partial && look.obstacles.values().all(|obstacle| obstacle.is_lasting);
-            let patience = if is_hopeless { DOWN_NODE_TIMEOUT } else { LEADER_TIMEOUT };
+            let timeout = if is_hopeless { DOWN_NODE_TIMEOUT } else { LEADER_TIMEOUT };
             let waited = self.began.elapsed();
-            let Some(first) = look.obstacles.values().next().filter(|_| waited < patience) else { return Ok(look) };
+            let Some(first) = look.obstacles.values().next().filter(|_| waited < timeout) else { return Ok(look) };
             if !has_told && waited >= RETRY {
                 (self.on_event)(CopyEvent::Waiting(format!("waiting for {}: {}", first.name, first.cause)));
                 has_told = true;

@@ -180,7 +180,7 @@ impl<'a, S: Sink> Copier<'a, S> {
                 return Ok(lost);
             }
 
-            let deadline = Instant::now() + self.patience();
+            let deadline = Instant::now() + self.timeout();
             replica = loop {
                 match self.stand_in(source, replica.node).await {
                     Some(other) => break other,
@@ -193,7 +193,7 @@ impl<'a, S: Sink> Copier<'a, S> {
     }
 
     /// How long to wait for a stand-in. The archive ages meanwhile, so it waits no longer than a new copy would take.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         if self.look.own.is_some() { self.began.elapsed().min(STAND_IN_WITHIN) } else { STAND_IN_WITHIN }
     }
 

@@ -1,5 +1,5 @@
 //! The requests of the operator's tools, and their responses.
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::Offset;
 use model::named::Report;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
@@ -16,7 +16,7 @@ const TOPIC: TopicId = TopicId([7; 16]);
 fn requests() {
     check("16/tools-requests", |golden| {
         let filter = RecordFilter { key: "k".into(), header: "h=1".into(), value: "v".into() };
-        let spot = Spot { topic: TOPIC, partition: PartitionIndex(2) };
+        let topic_partition = TopicPartition { topic: TOPIC, partition: PartitionIndex(2) };
         let offset = Offset {
             offset: 300,
             leader_epoch: -1,
@@ -31,7 +31,7 @@ fn requests() {
             Append: Request::Append(LOG, vec![1, 255]);
             Cursor: Request::Cursor { queue: LOG, from: 5, count: 20 };
             DeadLetterRoutes: Request::DeadLetterRoutes;
-            ResetGroup: Request::ResetGroup("readers".into(), vec![(spot, offset)]);
+            ResetGroup: Request::ResetGroup("readers".into(), vec![(topic_partition, offset)]);
             DeleteGroup: Request::DeleteGroup("readers".into());
             History: Request::History(ChartTarget::Cluster, Span::Hour), Request::History(ChartTarget::Cluster, Span::Day);
             Value: Request::Value { log: LOG, offset: 5, from: 3, count: 20 };

@@ -1,7 +1,7 @@
 //! Questions about transactions, and their answers.
 use std::fmt::Debug;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::transaction::{Marker, Participants, TransactionCode};
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::named::Named;
@@ -31,7 +31,7 @@ pub(super) fn pin<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned>(
 #[test]
 fn questions() {
     let producer = ProducerEpoch { id: 7, epoch: 2 };
-    let to = Spot { topic: TopicId([7; 16]), partition: PartitionIndex(1) };
+    let to = TopicPartition { topic: TopicId([7; 16]), partition: PartitionIndex(1) };
     let participants = Participants { partitions: [to].into(), groups: ["readers".to_owned()].into() };
     let verification = Verification { id: "till".to_owned(), producer, participants, adds: true };
     let marker = |outcome| Marker { producer, end: End { number: 300, outcome, next_epoch: 3 } };
@@ -96,10 +96,11 @@ fn the_largest_questions_can_be_decoded() {
     let producer = ProducerEpoch { id: i64::MAX, epoch: i16::MAX };
     let marker = Marker { producer, end: End { number: u64::MAX, outcome: Outcome::Commit, next_epoch: i16::MAX } };
     let numbers = || (0..i32::MAX).rev().take(ITEMS_PER_QUESTION);
-    let spots = || numbers().map(|index| Spot { topic: TopicId([255; 16]), partition: PartitionIndex(index) });
+    let topic_partitions =
+        || numbers().map(|index| TopicPartition { topic: TopicId([255; 16]), partition: PartitionIndex(index) });
 
-    let participants = Participants { partitions: spots().collect(), groups: [id.clone()].into() };
-    let markers = spots().map(|to| AddressedMarker { to, marker, coordinator_epoch: i32::MAX });
+    let participants = Participants { partitions: topic_partitions().collect(), groups: [id.clone()].into() };
+    let markers = topic_partitions().map(|to| AddressedMarker { to, marker, coordinator_epoch: i32::MAX });
     let keys = numbers().map(|shard| TransactionKey { shard, producer_id: i64::MAX, number: u64::MAX });
     for question in [
         TransactionQuestion::Verify(Verification { id, producer, participants, adds: false }),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
@@ -26,7 +26,7 @@ const PLACES_MAX: usize = 2_000;
 
 /// The last sample of each lag.
 pub(super) type Lags = Mutex<Samples>;
-type Samples = BTreeMap<(String, Spot), Sample>;
+type Samples = BTreeMap<(String, TopicPartition), Sample>;
 
 #[derive(Clone, Copy)]
 pub(super) struct Sample {
@@ -35,7 +35,7 @@ pub(super) struct Sample {
 }
 
 /// A partition that is assigned or has a committed offset, and the member that owns it.
-type Row = (Spot, Option<String>);
+type Row = (TopicPartition, Option<String>);
 
 /// A member of a group to which the log of a queue or a stream is assigned.
 pub(crate) struct ActiveMember {
@@ -168,24 +168,25 @@ impl Groups {
 
     /// The group's partitions that are assigned or have a committed offset, or all of a share group's topics.
     fn rows(&self, group: &Group) -> Vec<Row> {
-        let mut rows: BTreeMap<Spot, Option<String>> = group.offsets.keys().map(|spot| (*spot, None)).collect();
+        let mut rows: BTreeMap<TopicPartition, Option<String>> =
+            group.offsets.keys().map(|topic_partition| (*topic_partition, None)).collect();
         if let Kind::Share(share) = &group.kind
             && !share.state().is_deleting
         {
             let image = self.image();
             for topic in share.state().topics.iter().filter_map(|topic| image.topic_by_id(topic.id)) {
                 let indexes = (0..topic.partitions.len() as i32).map(model::PartitionIndex);
-                rows.extend(indexes.map(|partition| (Spot { topic: topic.id, partition }, None)));
+                rows.extend(indexes.map(|partition| (TopicPartition { topic: topic.id, partition }, None)));
             }
         }
-        self.each_assigned(group, |spot, member| {
-            rows.insert(spot, Some(member.to_owned()));
+        self.each_assigned(group, |topic_partition, member| {
+            rows.insert(topic_partition, Some(member.to_owned()));
         });
         rows.into_iter().collect()
     }
 
     /// Visits each assigned partition with the id of its member.
-    fn each_assigned(&self, group: &Group, mut visit: impl FnMut(Spot, &str)) {
+    fn each_assigned(&self, group: &Group, mut visit: impl FnMut(TopicPartition, &str)) {
         match &group.kind {
             Kind::Classic(classic) => {
                 let image = self.image();
@@ -193,7 +194,7 @@ impl Groups {
                     for (topic, partitions) in subscription::partitions(member.assignment.clone().into()) {
                         let Some(topic) = image.topic(&topic).map(|topic| topic.id) else { continue };
                         for partition in partitions {
-                            visit(Spot { topic, partition: model::PartitionIndex(partition) }, id);
+                            visit(TopicPartition { topic, partition: model::PartitionIndex(partition) }, id);
                         }
                     }
                 }
@@ -202,7 +203,7 @@ impl Groups {
             Kind::Share(_) => {}
             Kind::Consumer(consumer) => {
                 for (id, member) in &consumer.members {
-                    member.assigned.iter().for_each(|spot| visit(*spot, id));
+                    member.assigned.iter().for_each(|topic_partition| visit(*topic_partition, id));
                 }
             }
         }
@@ -213,8 +214,8 @@ impl Groups {
         let image = self.image();
         let mut active = Vec::new();
         self.each_group_here(|id, group| {
-            self.each_assigned(group, |spot, member| {
-                let log = image.queue_of_topic(spot.topic).map(|queue| queue.partition_group);
+            self.each_assigned(group, |topic_partition, member| {
+                let log = image.queue_of_topic(topic_partition.topic).map(|queue| queue.partition_group);
                 if let Some(log) = log.filter(|log| of.is_none_or(|of| of == *log)) {
                     active.push(ActiveMember { log, group: id.to_owned(), member: member.to_owned() });
                 }
@@ -223,20 +224,21 @@ impl Groups {
         active
     }
 
-    fn log_at(&self, spot: Spot) -> Option<GroupId> {
-        Some(self.image().topic_by_id(spot.topic)?.partition(spot.partition)?.group)
+    fn log_at(&self, topic_partition: TopicPartition) -> Option<GroupId> {
+        Some(self.image().topic_by_id(topic_partition.topic)?.partition(topic_partition.partition)?.group)
     }
 
     /// The offsets to look up. A share group's start is filled in first, and stands for its committed offset.
     async fn wanted(&self, groups: &mut [Report], aged: fn(&PartitionLag) -> Option<i64>) -> Vec<Wanted> {
         let of_shares = groups.iter().filter(|report| report.group.is_share()).flat_map(|report| &report.rows);
-        let logs: BTreeSet<GroupId> = of_shares.filter_map(|(spot, _)| self.log_at(*spot)).collect();
+        let logs: BTreeSet<GroupId> =
+            of_shares.filter_map(|(topic_partition, _)| self.log_at(*topic_partition)).collect();
         let share_lags = self.share_lags(logs).await;
 
         let mut wanted = Vec::new();
         for (index, Report { group, rows }) in groups.iter_mut().enumerate() {
-            for (row, (spot, _)) in rows.iter().enumerate() {
-                let Some(log) = self.log_at(*spot) else { continue };
+            for (row, (topic_partition, _)) in rows.iter().enumerate() {
+                let Some(log) = self.log_at(*topic_partition) else { continue };
                 let Some(leader) = self.leader(log).node else { continue };
                 let mut counted = None;
                 if group.is_share() {
@@ -256,13 +258,13 @@ impl Groups {
         let rows = self.rows(group);
         let image = self.image();
         let members = members(group, &rows);
-        let partition = |(spot, owner): &Row| {
-            let committed = group.offsets.get(spot);
-            let named = image.topic_by_id(spot.topic).map(|topic| topic.name.to_string());
+        let partition = |(topic_partition, owner): &Row| {
+            let committed = group.offsets.get(topic_partition);
+            let named = image.topic_by_id(topic_partition.topic).map(|topic| topic.name.to_string());
             let member = owner.as_ref().and_then(|owner| members.iter().find(|member| member.id == *owner));
             PartitionLag {
                 topic: named.or_else(|| committed.map(|offset| offset.name.clone())).unwrap_or_default(),
-                partition: spot.partition.0,
+                partition: topic_partition.partition.0,
                 committed: committed.map(|offset| offset.offset),
                 end: None,
                 lag: None,
@@ -342,9 +344,9 @@ fn grow(groups: &mut [Report], before: &Samples) -> Samples {
     let mut lags = Samples::new();
     let now = Instant::now();
     for Report { group, rows } in groups {
-        for (row, (spot, _)) in group.partitions.iter_mut().zip(rows) {
+        for (row, (topic_partition, _)) in group.partitions.iter_mut().zip(rows) {
             let Some(lag) = row.lag else { continue };
-            let key = (group.group.clone(), *spot);
+            let key = (group.group.clone(), *topic_partition);
             let mut trend = Trend::new(lag);
             if let Some(sample) = before.get(&key) {
                 trend = sample.trend;

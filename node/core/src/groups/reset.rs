@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::Topic;
 use model::controller::security::Resource;
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
@@ -91,7 +91,7 @@ pub fn ensure_no_members(group: &str, members: Vec<String>) -> Result<(), NotCha
 
 /// A partition that a reset moves.
 struct Target {
-    spot: Spot,
+    topic_partition: TopicPartition,
     log: GroupId,
     moved: OffsetMove,
 }
@@ -182,7 +182,7 @@ impl Groups {
             moved.after = state.offset;
         }
 
-        for of_topic in targets.chunk_by(|one, other| one.spot.topic == other.spot.topic) {
+        for of_topic in targets.chunk_by(|one, other| one.topic_partition.topic == other.topic_partition.topic) {
             let highest = of_topic.iter().map(|target| target.moved.after).max().unwrap_or_default();
             position.check_end("topic", &of_topic[0].moved.topic, highest)?;
         }
@@ -204,7 +204,11 @@ impl Groups {
     }
 
     /// Commits offsets from outside a group that this node coordinates.
-    pub(crate) async fn reset_here(&self, group: &str, offsets: Vec<(Spot, Offset)>) -> Result<(), RemoteError> {
+    pub(crate) async fn reset_here(
+        &self,
+        group: &str,
+        offsets: Vec<(TopicPartition, Offset)>,
+    ) -> Result<(), RemoteError> {
         let who = Who { group: group.to_owned(), member: String::new(), instance: None, generation: -1 };
         self.change_here(group, Command::Commit(Commit { who, offsets })).await
     }
@@ -244,12 +248,12 @@ fn not_changed(group: &str, error: AskError) -> NotChanged {
 
 impl Target {
     fn new(topic: &Topic, partition: i32, before: Option<i64>) -> Option<Self> {
-        let spot = Spot { topic: topic.id, partition: PartitionIndex(partition) };
+        let topic_partition = TopicPartition { topic: topic.id, partition: PartitionIndex(partition) };
         let moved = OffsetMove { topic: topic.name.clone(), partition, before, after: 0 };
-        Some(Self { spot, log: topic.partition(spot.partition)?.group, moved })
+        Some(Self { topic_partition, log: topic.partition(topic_partition.partition)?.group, moved })
     }
 
-    fn committed(&self) -> (Spot, Offset) {
+    fn committed(&self) -> (TopicPartition, Offset) {
         let offset = Offset {
             offset: self.moved.after,
             leader_epoch: -1,
@@ -258,6 +262,6 @@ impl Target {
             committed_ms: 0,
             name: self.moved.topic.clone(),
         };
-        (self.spot, offset)
+        (self.topic_partition, offset)
     }
 }

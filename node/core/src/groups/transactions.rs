@@ -12,7 +12,7 @@ mod verify;
 use std::collections::BTreeSet;
 
 use model::NodeId;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::config::TRANSACTION_TIMEOUT_MAX;
 use model::controller::STORAGE_VERSION;
 use model::coordinator::transaction::{
@@ -114,7 +114,7 @@ impl Groups {
         call: ProducerCall<'_>,
         partitions: Vec<Permit<Write, PartitionRef>>,
     ) -> Result<(), TransactionError> {
-        let partitions = partitions.iter().map(|partition| spot(**partition)).collect();
+        let partitions = partitions.iter().map(|partition| topic_partition(**partition)).collect();
         self.add_participants(call, Participants { partitions, groups: BTreeSet::new() }).await
     }
 
@@ -189,7 +189,7 @@ impl Groups {
     pub async fn read_group_with_pending<R>(
         &self,
         group: &str,
-        read: impl FnOnce(Option<&Group>, &BTreeSet<Spot>) -> R,
+        read: impl FnOnce(Option<&Group>, &BTreeSet<TopicPartition>) -> R,
     ) -> Result<R, CoordinatorError> {
         let local = self.coordinated(group)?;
         read_confirmed(&local, |machine| read(machine.group(group), &machine.unstable_offsets(group))).await
@@ -266,6 +266,6 @@ fn only_group(group: &str) -> Result<Participants, TransactionCode> {
     Ok(Participants { partitions: BTreeSet::new(), groups: [group.to_owned()].into() })
 }
 
-fn spot(partition: PartitionRef) -> Spot {
-    Spot { topic: partition.topic, partition: partition.index }
+fn topic_partition(partition: PartitionRef) -> TopicPartition {
+    TopicPartition { topic: partition.topic, partition: partition.index }
 }

@@ -17,13 +17,13 @@ const BACKOFF_STEP: u32 = 2;
 const BACKOFF_MAX: u32 = 10;
 
 /// Which bursts are worth a wait, and how long a one.
-pub struct Patience {
+pub struct LingerLimits {
     burst_bytes: RangeInclusive<usize>,
     /// The wait is as long as the last proposal took, up to this limit.
     wait_max: Duration,
 }
 
-impl Patience {
+impl LingerLimits {
     /// Of a partition's leader. A larger burst fills entries anyway. Waiting for smaller ones costs six partitions 8%
     /// of their throughput, because Kafka's producers come back to other partitions.
     pub const LEADER: Self = Self { burst_bytes: 16 << 10..=256 << 10, wait_max: Duration::from_millis(4) };
@@ -34,7 +34,7 @@ impl Patience {
 
 /// The proposals in flight for one log, and the burst that is expected.
 pub struct Linger {
-    patience: Patience,
+    limits: LingerLimits,
     proposals: usize,
     /// Bytes proposed and not decided.
     in_flight: usize,
@@ -49,8 +49,8 @@ pub struct Linger {
 }
 
 impl Linger {
-    pub fn new(patience: Patience) -> Self {
-        Self { patience, proposals: 0, in_flight: 0, burst: 0, until: None, backoff: 0, skips: 0 }
+    pub fn new(limits: LingerLimits) -> Self {
+        Self { limits, proposals: 0, in_flight: 0, burst: 0, until: None, backoff: 0, skips: 0 }
     }
 
     /// How many bytes must be queued at `now` for a proposal; at least one.
@@ -89,12 +89,12 @@ impl Linger {
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.proposals = self.proposals.saturating_sub(1);
         if self.proposals == 0 && self.waits() {
-            self.until = Some(now + took.min(self.patience.wait_max));
+            self.until = Some(now + took.min(self.limits.wait_max));
         }
     }
 
     fn waits(&self) -> bool {
-        self.skips == 0 && self.patience.burst_bytes.contains(&self.burst)
+        self.skips == 0 && self.limits.burst_bytes.contains(&self.burst)
     }
 
     fn most(&self) -> usize {
@@ -108,12 +108,12 @@ mod tests {
 
     const TOOK: Duration = Duration::from_millis(2);
     const BURST: usize = 64 << 10;
-    const BURST_BYTES: RangeInclusive<usize> = Patience::LEADER.burst_bytes;
-    const LINGER_MAX: Duration = Patience::LEADER.wait_max;
+    const BURST_BYTES: RangeInclusive<usize> = LingerLimits::LEADER.burst_bytes;
+    const LINGER_MAX: Duration = LingerLimits::LEADER.wait_max;
 
     /// Half of the burst is decided at `now` while the other half is queued.
     fn half_decided(now: Instant) -> Linger {
-        let mut linger = Linger::new(Patience::LEADER);
+        let mut linger = Linger::new(LingerLimits::LEADER);
         linger.proposed(BURST / 2);
         linger.decided(BURST / 2, TOOK, BURST / 2, now);
         linger
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_burst_is_waited_for_and_goes_together() {
         let now = Instant::now();
-        assert_eq!(Linger::new(Patience::LEADER).wanted(now), 1, "no burst is expected: at once");
+        assert_eq!(Linger::new(LingerLimits::LEADER).wanted(now), 1, "no burst is expected: at once");
         let mut linger = half_decided(now);
         assert_eq!((linger.wanted(now), linger.until()), (BURST - BURST / STRAGGLERS, Some(now + TOOK)));
         linger.proposed(BURST);
@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn a_burst_that_does_not_come_is_waited_for_less_and_less() {
         let now = Instant::now();
-        let mut linger = Linger::new(Patience::LEADER);
+        let mut linger = Linger::new(LingerLimits::LEADER);
         let mut waits = 0;
         for _ in 0..4000 {
             linger.proposed(BURST / 2);
@@ -157,7 +157,7 @@ mod tests {
     fn very_small_and_very_large_bursts_do_not_linger() {
         let now = Instant::now();
         for bytes in [BURST_BYTES.start() - 1, BURST_BYTES.end() + 1] {
-            let mut linger = Linger::new(Patience::LEADER);
+            let mut linger = Linger::new(LingerLimits::LEADER);
             linger.proposed(bytes);
             assert_eq!(linger.wanted(now), FULL_ENTRY_BYTES, "while one is on its way, company is");
             linger.decided(bytes, TOOK, 0, now);
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn at_a_gateway_two_messages_that_took_turns_come_together_and_one_alone_does_not_wait() {
         let now = Instant::now();
-        let mut linger = Linger::new(Patience::GATEWAY);
+        let mut linger = Linger::new(LingerLimits::GATEWAY);
         assert_eq!(linger.wanted(now), 1, "the first message");
         linger.proposed(800);
         linger.decided(800, TOOK, 0, now);
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn with_several_on_their_way_the_rest_of_the_burst_is_waited_for_when_the_last_is_decided() {
         let now = Instant::now();
-        let mut linger = Linger::new(Patience::LEADER);
+        let mut linger = Linger::new(LingerLimits::LEADER);
         (0..2).for_each(|_| linger.proposed(FULL_ENTRY_BYTES));
         linger.decided(FULL_ENTRY_BYTES, TOOK, 0, now);
         assert_eq!((linger.wanted(now), linger.until()), (2 * FULL_ENTRY_BYTES * 15 / 16, None));

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::share::{ShareChange, ShareSummary};
 use model::coordinator::transaction::TransactionCode;
 use model::coordinator::{Code, Offset};
@@ -229,7 +229,7 @@ requests! {
         Question::ShareGroup(group, Named(change));
         Answered::ShareGroup(summary) => summary.0
     }
-    ResetGroup { group: String, offsets: Vec<(Spot, Offset)> } -> (), Changes within 15_000 ms {
+    ResetGroup { group: String, offsets: Vec<(TopicPartition, Offset)> } -> (), Changes within 15_000 ms {
         Question::Tools(tools::Request::ResetGroup(group, offsets));
         Answered::Tools(Response::Done) => ()
     }

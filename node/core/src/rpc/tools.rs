@@ -1,7 +1,7 @@
 //! What operators' pages ask of other nodes, from peer format 16 on. Plain data, encoded by `storage::codec`, which
 //! writes a struct like a tuple or an array of its fields. The types with a schema also appear in `/v1`.
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::Offset;
 use model::named::Report;
 use model::{GroupId, NodeId, TopicId};
@@ -27,7 +27,7 @@ pub enum Request {
     /// The sources of the dead letters in the queues that the receiver leads.
     DeadLetterRoutes,
     /// Commit offsets for a group without members.
-    ResetGroup(String, Vec<(Spot, Offset)>),
+    ResetGroup(String, Vec<(TopicPartition, Offset)>),
     DeleteGroup(String),
     /// The receiver's share of a history.
     History(ChartTarget, Span),

@@ -1,7 +1,7 @@
 //! What nodes ask and tell each other about Kafka's transactions. Plain data, encoded with field names.
 use std::collections::BTreeSet;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::transaction::{Marker, Participants, TransactionCode};
 use model::transaction::{Begin, ProducerEpoch};
 use model::{GroupId, NodeId};
@@ -48,7 +48,7 @@ pub struct Verification {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressedMarker {
     /// A partition, or the shard of a group as a partition of `__consumer_offsets`.
-    pub to: Spot,
+    pub to: TopicPartition,
     pub marker: Marker,
     /// The term of the sending shard.
     pub coordinator_epoch: i32,

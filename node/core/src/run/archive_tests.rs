@@ -10,7 +10,7 @@ use model::named::Named;
 use storage::engine::sim::SimDisk;
 use tokio::time::{Instant, timeout};
 
-use super::tests::{PATIENCE, start_with, use_until_it_serves};
+use super::tests::{WAIT_TIMEOUT, start_with, use_until_it_serves};
 use super::*;
 use crate::access::{Caller, Permit};
 use crate::archive::{Archive, ArchiveStatus, ArchiverError, Generation, RoundState};
@@ -119,7 +119,7 @@ impl Scene {
         let archive = ArchiveConfig { to: "s3://bucket".parse().ok(), ..ArchiveConfig::default() };
         let extras = Extras { archive, ..Extras::default() };
         let node = start_with(Arc::new(world.clone()), Arc::new(world.clone()), extras).await;
-        timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+        timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
         Self { world, node }
     }
 

@@ -9,7 +9,7 @@ use model::coordinator::{Beaten, Code, Who};
 use storage::engine::sim::SimDisk;
 use tokio::time::{sleep, timeout};
 
-use super::tests::{PATIENCE, start_on, use_until_it_serves};
+use super::tests::{WAIT_TIMEOUT, start_on, use_until_it_serves};
 use crate::access::{Caller, GroupName, Permit};
 use crate::groups::{CoordinatorError, ShareGroupError, ShareHeartbeat};
 use crate::rooms::Rooms;
@@ -33,7 +33,7 @@ async fn members(rooms: &Rooms) -> Vec<String> {
 async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_group() {
     let node = start_on(SimDisk::new(1)).await;
     let rooms = node.rooms();
-    timeout(PATIENCE, use_until_it_serves(rooms)).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(rooms)).await.unwrap();
     let session = BTreeMap::from([("share.session.timeout.ms".to_owned(), "20000".to_owned())]);
     let configured = ConfigResource::Group(GROUP.to_owned());
     rooms.cluster.change_configs(&Caller::owner(), configured, session, Vec::new(), false).await.unwrap();
@@ -41,18 +41,18 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
 
     heartbeat(rooms, "silent", 0).await.unwrap();
     let joined = heartbeat(rooms, "busy", 0).await.unwrap();
-    assert_eq!(joined.assigned.map(|spots| spots.len()), Some(0));
+    assert_eq!(joined.assigned.map(|topic_partitions| topic_partitions.len()), Some(0));
     let topics = vec![NewTopic::named("orders", TOPIC)];
     let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
     rooms.cluster.control(Permit::node(create)).await.unwrap();
 
     sleep(Duration::from_secs(15)).await;
     let half = heartbeat(rooms, "busy", joined.epoch).await.unwrap();
-    assert_eq!(half.assigned.map(|spots| spots.len()), Some(2));
+    assert_eq!(half.assigned.map(|topic_partitions| topic_partitions.len()), Some(2));
     sleep(Duration::from_secs(15)).await;
     assert_eq!(members(rooms).await, ["busy"]);
     let all = heartbeat(rooms, "busy", half.epoch).await.unwrap();
-    assert_eq!(all.assigned.map(|spots| spots.len()), Some(4));
+    assert_eq!(all.assigned.map(|topic_partitions| topic_partitions.len()), Some(4));
 
     let record = ShareChange::RecordTopic(ReadTopic { id: TOPIC, partitions: 4 });
     let recorded = rooms.groups.change_share_group(GROUP, record).await.unwrap();

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use super::tests::{PATIENCE, serving, settle};
+use super::tests::{WAIT_TIMEOUT, serving, settle};
 use super::*;
 use crate::access::{Caller, Permit, Principal};
 use crate::base::PartitionRef;
@@ -86,7 +86,7 @@ impl Scene {
         let mut batch = BatchBuilder::new(Compression::None);
         batch.push(self.rooms.clock().wall_ms() - age_ms, Some(b"key"), Some(b"job"));
         let batches = vec![batch.build().unwrap()];
-        self.rooms.log.append(AppendRequest { partition, batches, begin: None, timeout: PATIENCE }).await.unwrap();
+        self.rooms.log.append(AppendRequest { partition, batches, begin: None, timeout: WAIT_TIMEOUT }).await.unwrap();
     }
 
     fn session(&self) -> ShareSession {
@@ -345,7 +345,7 @@ async fn a_waiting_fetch_wakes_for_a_record_and_for_a_lost_right() {
     fetch.acquire(LIMIT).await;
     assert!(!fetch.is_due() && timeout(Duration::from_secs(1), fetch.wait()).await.is_err());
     scene.append(JOBS).await;
-    timeout(PATIENCE, fetch.wait()).await.unwrap();
+    timeout(WAIT_TIMEOUT, fetch.wait()).await.unwrap();
     fetch.acquire(LIMIT).await;
     assert!(fetch.is_due());
     fetch.finish().1.note_sent();

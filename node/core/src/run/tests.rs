@@ -27,7 +27,7 @@ use crate::seams::formats::Formats;
 use crate::seams::{Clock, EngineFactory, SystemClock, TcpNet};
 
 /// Both in the runtime's paused time.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 struct OneDisk(SimDisk);
@@ -112,7 +112,7 @@ pub(super) async fn use_until_it_serves(rooms: &Rooms) {
 
 pub(super) async fn serving(disk: SimDisk) -> Node {
     let node = start_on(disk).await;
-    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
     node
 }
 
@@ -134,7 +134,7 @@ async fn use_until_restarted(rooms: &Rooms, name: &str) {
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
     let healthy = start().await;
-    timeout(PATIENCE, use_until_it_serves(healthy.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(healthy.rooms())).await.unwrap();
     sleep(ATTEMPT).await;
     let listed = healthy.rooms.tasks.drill.clone();
     let names: Vec<_> = listed.names().into_iter().map(|name| (name, listed.is_running(name))).collect();
@@ -145,7 +145,7 @@ async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
         let mut node = start().await;
         let rooms = node.rooms().clone();
         if is_lasting {
-            timeout(PATIENCE, use_until_it_serves(&rooms)).await.unwrap();
+            timeout(WAIT_TIMEOUT, use_until_it_serves(&rooms)).await.unwrap();
         }
 
         rooms.tasks.drill.aim_at(name);
@@ -159,7 +159,7 @@ async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
                 assert_eq!(readiness.reason, sentence);
             }
             () = use_until_restarted(&rooms, name) => restarted.push(name),
-            () = sleep(PATIENCE) => panic!("'{name}' neither ended the node nor started again"),
+            () = sleep(WAIT_TIMEOUT) => panic!("'{name}' neither ended the node nor started again"),
         }
         node.kill().await;
     }
@@ -173,10 +173,10 @@ async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
 #[tokio::test(start_paused = true)]
 async fn no_endless_task_ends_before_the_doors_close() {
     let mut node = start().await;
-    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
 
     node.rooms().stop();
-    assert!(timeout(PATIENCE, node.failed()).await.is_err());
+    assert!(timeout(WAIT_TIMEOUT, node.failed()).await.is_err());
     assert_eq!(node.rooms().cluster.readiness().reason, "this node is stopping");
     node.stop().await;
 }
@@ -196,14 +196,14 @@ async fn send_record(node: &Node, group: GroupId, batch: &Bytes, floor: Option<i
             }
         }
     };
-    timeout(PATIENCE, sending).await.unwrap()
+    timeout(WAIT_TIMEOUT, sending).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     let disk = SimDisk::new(1);
     let node = start_on(disk.clone()).await;
-    timeout(PATIENCE, use_until_it_serves(node.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
     node.rooms().queues.create_stream(&Caller::owner(), "events").await.unwrap();
     let stream = node.rooms().queues.stream("events").unwrap().unwrap();
     let group = stream.group();

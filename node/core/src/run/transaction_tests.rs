@@ -2,7 +2,7 @@
 mod abandoned_tests;
 mod limit_tests;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::{Command as Control, CreateTopics, DeleteTopics, NewTopic, TopicRef};
 use model::coordinator::transaction::{PendingCommit, TransactionCode, TransactionCommand};
 use model::coordinator::{Command, Commit, Offset, Who};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use super::tests::{PATIENCE, serving, settle};
+use super::tests::{WAIT_TIMEOUT, serving, settle};
 use super::*;
 use crate::access::{Caller, Permit, TransactionalId};
 use crate::base::PartitionRef;
@@ -45,7 +45,7 @@ fn commit_of(offset: i64) -> Commit {
     let name = "orders".to_owned();
     let offset =
         Offset { offset, leader_epoch: -1, metadata: String::new(), retention_ms: None, committed_ms: 0, name };
-    Commit { who, offsets: vec![(Spot { topic: TOPIC, partition: PartitionIndex(0) }, offset)] }
+    Commit { who, offsets: vec![(TopicPartition { topic: TOPIC, partition: PartitionIndex(0) }, offset)] }
 }
 
 impl Client {
@@ -80,7 +80,7 @@ impl Client {
         AppendRequest {
             partition: partition(index),
             batches: vec![batch.build().unwrap()],
-            timeout: PATIENCE,
+            timeout: WAIT_TIMEOUT,
             begin: None,
         }
     }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::suite;
-use crate::support::{MOMENT, PATIENCE, Pool, command, drain, numbers, run, soon};
+use crate::support::{MOMENT, Pool, WAIT_TIMEOUT, command, drain, numbers, run, soon};
 
 fn url(servers: &Servers) -> String {
     format!("amqp://{}", servers.amqp().replace("amqp://", ""))
@@ -18,7 +18,7 @@ fn url(servers: &Servers) -> String {
 async fn the_suite_passes_on_three_nodes_that_are_killed_in_turn() {
     let mut servers = Servers::new(3, &[]);
     servers.start_all();
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     let flotilla = Flotilla::connect(&url(&servers)).await.unwrap();
 
     // One queue carries load across all kills.
@@ -47,7 +47,7 @@ async fn the_suite_passes_on_three_nodes_that_are_killed_in_turn() {
             servers.node(id).kill();
             tokio::time::sleep(Duration::from_millis(700)).await;
             servers.start(id);
-            servers.ready_within(PATIENCE);
+            servers.ready_within(WAIT_TIMEOUT);
         }
         assert_eq!(scenarios.await.unwrap(), [""; 0], "round {round}");
     }
@@ -110,7 +110,7 @@ async fn a_folder_grows_into_three_nodes() {
     servers.start_all();
     assert_eq!(soon(publishing).await.unwrap(), Ok(()));
 
-    servers.ready_within(PATIENCE);
+    servers.ready_within(WAIT_TIMEOUT);
     for topic in ["jobs", "jobs.dead"] {
         run(&["topic", "alter", topic, "--replication", "3", "--wait", "--bootstrap", &kafka.to_string()]);
     }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use flotilla::Flotilla;
 
-use crate::support::{PATIENCE, drain};
+use crate::support::{WAIT_TIMEOUT, drain};
 
 const FOLDER: &str = "FLOTILLA_TEST_FOLDER";
 const LIFE: &str = "FLOTILLA_TEST_LIFE";
@@ -32,7 +32,7 @@ async fn work_until_killed() {
             }
         });
     }
-    let workers = jobs.workers(3).until(tokio::time::sleep(PATIENCE));
+    let workers = jobs.workers(3).until(tokio::time::sleep(WAIT_TIMEOUT));
     let handler = async |job: flotilla::Message| {
         // One job is in the middle of its work at every kill.
         if job.payload() == b"0-0-0" {

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::support::{PATIENCE, Pool, soon};
+use crate::support::{Pool, WAIT_TIMEOUT, soon};
 
 /// Passes bytes both ways. Once `cuts` is set, it closes both ends in place of passing the node's next bytes.
 async fn relay(client: DuplexStream, mut node: TcpStream, cuts: Arc<AtomicBool>) {
@@ -44,7 +44,7 @@ async fn dedup_stores_a_message_without_an_id_once_for_each_publish() {
         }
     };
     let flotilla = Flotilla::simulated(broker.amqp(), connect, || UNIX_EPOCH).unwrap();
-    let jobs = soon(flotilla.queue("jobs").dedup(PATIENCE * 10)).await.unwrap();
+    let jobs = soon(flotilla.queue("jobs").dedup(WAIT_TIMEOUT * 10)).await.unwrap();
     soon(jobs.publish("job")).await.unwrap();
 
     cuts.store(true, Ordering::Relaxed);

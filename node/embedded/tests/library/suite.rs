@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{MOMENT, PATIENCE, Pool, drain, numbers, soon, text};
+use crate::support::{MOMENT, Pool, WAIT_TIMEOUT, drain, numbers, soon, text};
 
 /// The surroundings of one scenario.
 pub struct Place {
@@ -164,7 +164,7 @@ async fn a_full_queue_makes_publishers_wait(place: Place) {
 }
 
 async fn an_id_is_stored_once(place: Place) {
-    let queue = place.queue().dedup(PATIENCE * 10).await.unwrap();
+    let queue = place.queue().dedup(WAIT_TIMEOUT * 10).await.unwrap();
     for payload in ["first", "second"] {
         queue.publish(Message::from(payload).with_id("the same")).await.unwrap();
     }
@@ -217,7 +217,7 @@ async fn a_key_runs_in_turn(place: Place) {
 async fn batches_fill_or_linger(place: Place) {
     let queue = place.queue().backoff(MOMENT, MOMENT).await.unwrap();
     // Where copies may come, the last batch may never fill.
-    let long = if place.is_calm { PATIENCE * 10 } else { MOMENT };
+    let long = if place.is_calm { WAIT_TIMEOUT * 10 } else { MOMENT };
     for (count, linger) in [(20, long), (3, MOMENT)] {
         let (called, mut calls) = mpsc::unbounded_channel();
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
@@ -260,7 +260,7 @@ async fn a_stop_waits_for_its_grace_only(place: Place) {
     queue.publish("slow").await.unwrap();
     let go = Arc::new(Semaphore::new(0));
     let wait = go.clone();
-    let mut pool = Pool::start(queue.workers(1).grace(PATIENCE), move |_| {
+    let mut pool = Pool::start(queue.workers(1).grace(WAIT_TIMEOUT), move |_| {
         wait.clone().acquire_owned().map(|permit| Ok(permit.map(drop)?))
     });
     pool.next().await;

@@ -13,7 +13,7 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Message};
 
 /// Only catches hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn lapin_gets_what_it_has_published() {
@@ -39,13 +39,13 @@ async fn rdkafka_reads_in_a_group_what_it_has_produced() {
     config.set("bootstrap.servers", broker.kafka());
 
     let producer: FutureProducer = config.create().unwrap();
-    producer.send(FutureRecord::to("orders").key("ann").payload("ship"), PATIENCE).await.unwrap();
+    producer.send(FutureRecord::to("orders").key("ann").payload("ship"), WAIT_TIMEOUT).await.unwrap();
 
     config.set("group.id", "shippers").set("auto.offset.reset", "earliest");
     let consumer: BaseConsumer = config.create().unwrap();
     consumer.subscribe(&["orders"]).unwrap();
     // A poll also ends at an event that is no record, such as a rebalance.
-    let record = std::iter::repeat_with(|| consumer.poll(PATIENCE)).take(3).flatten().next();
+    let record = std::iter::repeat_with(|| consumer.poll(WAIT_TIMEOUT)).take(3).flatten().next();
     let record = record.expect("a record").unwrap();
     assert_eq!(record.payload(), Some(&b"ship"[..]));
     consumer.commit_message(&record, CommitMode::Sync).unwrap();

@@ -10,7 +10,7 @@ use wire::kafka::messages::alter_partition_reassignments::{
 };
 use wire::kafka::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
-use super::control::{self, patience, refuse_twice};
+use super::control::{self, clamp_timeout, refuse_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -32,7 +32,8 @@ pub(crate) async fn answer(
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count });
         Command::Place { terms: Terms::default(), what }
     };
-    let results = control::each(&call, patience(request.timeout_ms), items.collect(), command, outcome::each).await;
+    let results =
+        control::each(&call, clamp_timeout(request.timeout_ms), items.collect(), command, outcome::each).await;
     let mut partitions = indexes.into_iter().zip(results).map(|(partition_index, result)| {
         let refusal = result.err();
         ReassignablePartitionResponse {

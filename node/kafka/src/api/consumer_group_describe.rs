@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::{Consumer, ConsumerMember, Group};
@@ -99,12 +99,12 @@ fn member(image: &Image, group: &Consumer, id: &String, member: &ConsumerMember,
     }
 }
 
-fn assignment(image: &Image, spots: &BTreeSet<Spot>) -> Assignment {
+fn assignment(image: &Image, topic_partitions: &BTreeSet<TopicPartition>) -> Assignment {
     let named = |(id, partitions)| TopicPartitions {
         topic_id: uuid(id),
         topic_name: topic_name(image, id),
         partitions,
         ..Default::default()
     };
-    Assignment { topic_partitions: by_topic(spots).map(named).collect(), ..Default::default() }
+    Assignment { topic_partitions: by_topic(topic_partitions).map(named).collect(), ..Default::default() }
 }

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use model::assign::{Assignor, Spot};
+use model::assign::{Assignor, TopicPartition};
 use model::controller::features::GROUP_VERSION;
 use model::controller::security::Resource;
 use model::coordinator::consumer::{JOINS, LEAVES, LEAVES_FOR_NOW};
@@ -105,7 +105,7 @@ fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|timeout| *timeout >= 0),
         subscription: None,
         topics: Vec::new(),
-        owned: request.topic_partitions.map(|owned| owned.into_iter().flat_map(spots).collect()),
+        owned: request.topic_partitions.map(|owned| owned.into_iter().flat_map(topic_partitions).collect()),
         members_max: 0,
         classic: None,
         named: Vec::new(),
@@ -120,9 +120,9 @@ fn beating(call: &Call, request: ConsumerGroupHeartbeatRequest) -> Result<Permit
     Ok(call.authorize(Read, beating)?)
 }
 
-fn spots(owned: request::TopicPartitions) -> impl Iterator<Item = Spot> {
+fn topic_partitions(owned: request::TopicPartitions) -> impl Iterator<Item = TopicPartition> {
     let topic = TopicId(owned.topic_id.to_bytes());
-    owned.partitions.into_iter().map(move |index| Spot { topic, partition: PartitionIndex(index) })
+    owned.partitions.into_iter().map(move |index| TopicPartition { topic, partition: PartitionIndex(index) })
 }
 
 async fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
@@ -141,7 +141,12 @@ async fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> Co
 
 /// An expression may match topics that the client may not describe: they are left out. So a change of the rules can
 /// change what the client is told, although the assignment stays.
-async fn assigned(call: &Call, group: &str, member: &str, mut news: Option<BTreeSet<Spot>>) -> Option<BTreeSet<Spot>> {
+async fn assigned(
+    call: &Call,
+    group: &str,
+    member: &str,
+    mut news: Option<BTreeSet<TopicPartition>>,
+) -> Option<BTreeSet<TopicPartition>> {
     let changes = call.rooms().access.changes();
     if news.is_none() && call.client.assigned_under.load(Ordering::Relaxed) != changes {
         let by_expression = |group: Option<&Group>| {
@@ -153,13 +158,13 @@ async fn assigned(call: &Call, group: &str, member: &str, mut news: Option<BTree
     call.client.assigned_under.store(changes, Ordering::Relaxed);
 
     let image = call.rooms().image();
-    let is_hidden = |spot: &Spot| {
-        image.topic_by_id(spot.topic).is_some_and(|topic| !call.may_describe(Resource::topic(&topic.name)))
+    let is_hidden = |topic_partition: &TopicPartition| {
+        image.topic_by_id(topic_partition.topic).is_some_and(|topic| !call.may_describe(Resource::topic(&topic.name)))
     };
-    Some(news?.into_iter().filter(|spot| !is_hidden(spot)).collect())
+    Some(news?.into_iter().filter(|topic_partition| !is_hidden(topic_partition)).collect())
 }
 
-fn assignment(assigned: &BTreeSet<Spot>) -> response::Assignment {
+fn assignment(assigned: &BTreeSet<TopicPartition>) -> response::Assignment {
     let topic = |(id, partitions)| response::TopicPartitions { topic_id: uuid(id), partitions, ..Default::default() };
     response::Assignment { topic_partitions: by_topic(assigned).map(topic).collect(), ..Default::default() }
 }

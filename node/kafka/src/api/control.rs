@@ -26,7 +26,7 @@ const LEADER_TICK: Duration = Duration::from_millis(2);
 type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, base::Error>;
 
 /// A client's `timeout_ms`. Clients that send zero or less still expect the change to be made, which takes a commit.
-pub(super) fn patience(timeout_ms: i32) -> Duration {
+pub(super) fn clamp_timeout(timeout_ms: i32) -> Duration {
     match u64::try_from(timeout_ms) {
         Ok(ms @ 1..) => Duration::from_millis(ms).min(TIMEOUT_MAX),
         _ => DEFAULT_TIMEOUT,
@@ -37,14 +37,14 @@ pub(super) fn patience(timeout_ms: i32) -> Duration {
 /// `command` builds the command; `results` splits its outcome by item.
 pub(super) async fn each<T: Guarded, R>(
     call: &Call,
-    patience: Duration,
+    request_timeout: Duration,
     items: Vec<Result<T, KafkaError>>,
     command: impl FnOnce(Vec<T>) -> Command,
     results: Results<R>,
 ) -> Vec<Result<R, KafkaError>> {
     let allowed = |item: T| Ok(call.authorize(Run, item)?.into_inner());
     let items = items.into_iter().map(|item| item.and_then(allowed)).collect();
-    each_by(items, |proposed| propose(call, patience, command(proposed), results)).await
+    each_by(items, |proposed| propose(call, request_timeout, command(proposed), results)).await
 }
 
 /// Like [`each`], for changes of security.
@@ -102,13 +102,13 @@ where
 
 async fn propose<R>(
     call: &Call,
-    patience: Duration,
+    request_timeout: Duration,
     command: Command,
     results: Results<R>,
 ) -> Result<Vec<Result<R, KafkaError>>, KafkaError> {
     let command = call.authorize(Run, command)?;
     call.note_change(command.rights(Operation::All, &call.rooms().image()).iter().map(|right| &right.resource));
-    let reply = match timeout(patience, call.rooms().cluster.control_for(&call.caller, command)).await {
+    let reply = match timeout(request_timeout, call.rooms().cluster.control_for(&call.caller, command)).await {
         Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
         Err(_elapsed) => {
             let why = match call.throttle_time_ms(Rate::Mutate) {
@@ -202,9 +202,9 @@ mod tests {
     }
 
     #[test]
-    fn patience_is_never_zero_and_never_endless() {
-        assert_eq!([-1, 0].map(patience), [DEFAULT_TIMEOUT; 2]);
-        assert_eq!(patience(5000), Duration::from_secs(5));
-        assert_eq!(patience(i32::MAX), TIMEOUT_MAX);
+    fn the_timeout_is_never_zero_and_never_endless() {
+        assert_eq!([-1, 0].map(clamp_timeout), [DEFAULT_TIMEOUT; 2]);
+        assert_eq!(clamp_timeout(5000), Duration::from_secs(5));
+        assert_eq!(clamp_timeout(i32::MAX), TIMEOUT_MAX);
     }
 }

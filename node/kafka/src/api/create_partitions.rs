@@ -6,20 +6,20 @@ use tokio::time::Instant;
 use wire::kafka::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};
 use wire::kafka::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use super::control::{self, await_leaders, patience, refuse_twice};
+use super::control::{self, await_leaders, clamp_timeout, refuse_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
 pub(crate) async fn answer(call: Call, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
     let validate_only = request.validate_only;
-    let patience = patience(request.timeout_ms);
-    let deadline = Instant::now() + patience;
+    let timeout = clamp_timeout(request.timeout_ms);
+    let deadline = Instant::now() + timeout;
     let names: Vec<_> = request.topics.iter().map(|asked| asked.name.clone()).collect();
     let keyed = request.topics.into_iter().map(|asked| (asked.name.as_str().to_owned(), asked)).collect();
     let items = refuse_twice(keyed, |name| format!("Duplicate topic '{name}' in request."));
     let items = items.into_iter().map(|item| more(item?.1)).collect();
     let command = |topics| Command::CreatePartitions(CreatePartitions { topics, validate_only });
-    let mut results = control::each(&call, patience, items, command, outcome::each).await;
+    let mut results = control::each(&call, timeout, items, command, outcome::each).await;
     if !validate_only {
         await_leaders(&call, deadline, &mut results, |place, ()| names[place].as_str().to_owned()).await;
     }

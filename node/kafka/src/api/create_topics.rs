@@ -14,7 +14,7 @@ use wire::kafka::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use wire::kafka::{ErrorCode, Str};
 
 use super::configs::statics;
-use super::control::{self, await_leaders, patience};
+use super::control::{self, await_leaders, clamp_timeout};
 use super::uuid;
 use crate::Call;
 use crate::errors::KafkaError;
@@ -26,8 +26,8 @@ const CONFIGS_FROM: i16 = 5;
 
 pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let validate_only = request.validate_only;
-    let patience = patience(request.timeout_ms);
-    let deadline = Instant::now() + patience;
+    let timeout = clamp_timeout(request.timeout_ms);
+    let deadline = Instant::now() + timeout;
     let intake = call.rooms().cluster.config_intake().await;
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
@@ -38,7 +38,7 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     let stored = items.iter().map(|item| item.as_ref().map(|new| new.configs.clone()).unwrap_or_default());
     let names: Vec<(Str, Configs)> = request.topics.iter().map(|asked| asked.name.clone()).zip(stored).collect();
     let command = |topics| Command::CreateTopics(CreateTopics { topics, validate_only, auto: false });
-    let mut results = control::each(&call, patience, items, command, outcome::created).await;
+    let mut results = control::each(&call, timeout, items, command, outcome::created).await;
     if !validate_only {
         await_leaders(&call, deadline, &mut results, |_, created| created.name.clone()).await;
     }

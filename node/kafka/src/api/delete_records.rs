@@ -10,23 +10,24 @@ use wire::kafka::messages::delete_records::{
 use wire::kafka::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::control::patience;
+use super::control::clamp_timeout;
 use super::partition_of;
 use crate::Call;
 use crate::errors::Verb;
 
 pub(crate) async fn answer(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-    let patience = patience(request.timeout_ms);
-    let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic, patience))).await;
+    let request_timeout = clamp_timeout(request.timeout_ms);
+    let topics = join_all(request.topics.into_iter().map(|topic| answer_topic(&call, topic, request_timeout))).await;
     let is_changed =
         |topic: &&DeleteRecordsTopicResult| topic.partitions.iter().any(|partition| partition.error_code == 0);
     call.note_change(topics.iter().filter(is_changed).map(|topic| &topic.name));
     DeleteRecordsResponse { topics, ..Default::default() }
 }
 
-async fn answer_topic(call: &Call, topic: DeleteRecordsTopic, patience: Duration) -> DeleteRecordsTopicResult {
+async fn answer_topic(call: &Call, topic: DeleteRecordsTopic, request_timeout: Duration) -> DeleteRecordsTopicResult {
     let DeleteRecordsTopic { name, partitions, .. } = topic;
-    let partitions = join_all(partitions.iter().map(|asked| answer_partition(call, &name, asked, patience))).await;
+    let partitions =
+        join_all(partitions.iter().map(|asked| answer_partition(call, &name, asked, request_timeout))).await;
     DeleteRecordsTopicResult { name: name.clone(), partitions, ..Default::default() }
 }
 
@@ -34,14 +35,14 @@ async fn answer_partition(
     call: &Call,
     topic: &Str,
     asked: &DeleteRecordsPartition,
-    patience: Duration,
+    request_timeout: Duration,
 ) -> DeleteRecordsPartitionResult {
     let mut answer = DeleteRecordsPartitionResult {
         partition_index: asked.partition_index,
         low_watermark: -1,
         ..Default::default()
     };
-    match timeout(patience, delete(call, topic, asked)).await {
+    match timeout(request_timeout, delete(call, topic, asked)).await {
         Ok(Ok(log_start)) => answer.low_watermark = log_start,
         Ok(Err(code)) => answer.error_code = code.code(),
         Err(_elapsed) => answer.error_code = ErrorCode::RequestTimedOut.code(),

@@ -8,7 +8,7 @@ use wire::kafka::messages::delete_topics::{DeletableTopicResult, DeleteTopicStat
 use wire::kafka::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::control::{self, patience, refuse_twice};
+use super::control::{self, clamp_timeout, refuse_twice};
 use super::{topic, uuid};
 use crate::Call;
 use crate::errors::KafkaError;
@@ -32,7 +32,7 @@ pub(crate) async fn answer(call: Call, request: DeleteTopicsRequest) -> DeleteTo
     let items = refuse_twice(keys.collect(), words);
     let items = items.into_iter().map(|item| known(&call, reference(&item?.1)?)).collect();
     let command = |topics| Command::DeleteTopics(DeleteTopics { topics });
-    let results = control::each(&call, patience(request.timeout_ms), items, command, outcome::deleted);
+    let results = control::each(&call, clamp_timeout(request.timeout_ms), items, command, outcome::deleted);
     let responses = asked.into_iter().zip(results.await).map(|(asked, result)| match result {
         Ok(deleted) => {
             DeletableTopicResult { name: Some(deleted.name.into()), topic_id: uuid(deleted.id), ..Default::default() }

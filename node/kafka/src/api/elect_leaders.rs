@@ -11,8 +11,8 @@ use wire::kafka::messages::elect_leaders::{PartitionResult, ReplicaElectionResul
 use wire::kafka::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::control::patience;
-use super::groups::spot;
+use super::control::clamp_timeout;
+use super::groups::topic_partition;
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -37,7 +37,7 @@ pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLea
             .flat_map(|topic| topic.partitions.into_iter().map(move |index| (topic.topic.clone(), index)))
             .collect(),
     };
-    let deadline = Instant::now() + patience(request.timeout_ms);
+    let deadline = Instant::now() + clamp_timeout(request.timeout_ms);
     let election = request.election_type;
     let elect = |(topic, index): (Str, i32)| {
         let call = &call;
@@ -84,8 +84,9 @@ fn every(image: &Image) -> Vec<(Str, i32)> {
 }
 
 fn find(image: &Image, topic: &Str, index: i32) -> Result<PartitionRef, ErrorCode> {
-    let spot = spot(image.topic(topic.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition)?, index)?;
-    Ok(PartitionRef { topic: spot.topic, index: spot.partition })
+    let topic_partition =
+        topic_partition(image.topic(topic.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition)?, index)?;
+    Ok(PartitionRef { topic: topic_partition.topic, index: topic_partition.partition })
 }
 
 async fn elect(call: &Call, cluster: &ClusterAdmin, election: i8, partition: PartitionRef) -> Result<(), KafkaError> {

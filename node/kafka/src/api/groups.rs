@@ -1,7 +1,7 @@
 //! Shared by the group APIs: member identities, Kafka's codes for a coordinator's errors, and partition lookups.
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::security::Resource;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Group, Migration, Offset, Who};
@@ -64,19 +64,21 @@ pub(super) fn migration(call: &Call) -> Migration {
 }
 
 /// Resolves partitions by topic name, and skips those that do not exist.
-pub(super) fn spots(image: &Image, named: Partitions) -> BTreeSet<Spot> {
+pub(super) fn topic_partitions(image: &Image, named: Partitions) -> BTreeSet<TopicPartition> {
     let of = |(name, indexes): (String, Vec<i32>)| {
         let topic = image.topic(&name);
-        indexes.into_iter().filter_map(move |index| spot(topic?, index).ok())
+        indexes.into_iter().filter_map(move |index| topic_partition(topic?, index).ok())
     };
     named.into_iter().flat_map(of).collect()
 }
 
 /// The partitions of an assignment, for each topic.
-pub(super) fn by_topic(spots: &BTreeSet<Spot>) -> impl Iterator<Item = (TopicId, Vec<i32>)> + use<> {
+pub(super) fn by_topic(
+    topic_partitions: &BTreeSet<TopicPartition>,
+) -> impl Iterator<Item = (TopicId, Vec<i32>)> + use<> {
     let mut topics = BTreeMap::<_, Vec<i32>>::new();
-    for spot in spots {
-        topics.entry(spot.topic).or_default().push(spot.partition.0);
+    for topic_partition in topic_partitions {
+        topics.entry(topic_partition.topic).or_default().push(topic_partition.partition.0);
     }
     topics.into_iter()
 }
@@ -93,9 +95,12 @@ pub(super) fn subscribed(names: Vec<Str>) -> Vec<String> {
 }
 
 /// A partition that offsets are kept of.
-pub(super) fn spot(topic: &Topic, index: i32) -> Result<Spot, ErrorCode> {
+pub(super) fn topic_partition(topic: &Topic, index: i32) -> Result<TopicPartition, ErrorCode> {
     let partition = PartitionIndex(index);
-    topic.partition(partition).map(|_| Spot { topic: topic.id, partition }).ok_or(ErrorCode::UnknownTopicOrPartition)
+    topic
+        .partition(partition)
+        .map(|_| TopicPartition { topic: topic.id, partition })
+        .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// The node's `offsets.metadata.max.bytes`.
@@ -119,14 +124,14 @@ impl SentOffset<'_> {
         &self,
         topic: Result<&Topic, ErrorCode>,
         metadata_max: usize,
-        offsets: &mut Vec<(Spot, Offset)>,
+        offsets: &mut Vec<(TopicPartition, Offset)>,
     ) -> i16 {
         let checked = topic.and_then(|topic| self.check(topic, metadata_max));
         checked.map(|offset| offsets.push(offset)).err().map_or(0, ErrorCode::code)
     }
 
-    fn check(&self, topic: &Topic, metadata_max: usize) -> Result<(Spot, Offset), ErrorCode> {
-        let spot = spot(topic, self.partition)?;
+    fn check(&self, topic: &Topic, metadata_max: usize) -> Result<(TopicPartition, Offset), ErrorCode> {
+        let topic_partition = topic_partition(topic, self.partition)?;
         let metadata = self.metadata.map(ToString::to_string).unwrap_or_default();
         // Kafka counts the characters of a Java string, whatever the setting's name says.
         if metadata.encode_utf16().count() > metadata_max {
@@ -134,7 +139,7 @@ impl SentOffset<'_> {
         }
         let Self { offset, leader_epoch, .. } = *self;
         let name = topic.name.clone();
-        Ok((spot, Offset { offset, leader_epoch, metadata, retention_ms: None, committed_ms: 0, name }))
+        Ok((topic_partition, Offset { offset, leader_epoch, metadata, retention_ms: None, committed_ms: 0, name }))
     }
 }
 

@@ -9,7 +9,7 @@ use wire::kafka::messages::join_group::JoinGroupResponseMember;
 use wire::kafka::messages::{JoinGroupRequest, JoinGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
-use super::groups::{code, migration, spots, who};
+use super::groups::{code, migration, topic_partitions, who};
 use crate::Call;
 
 /// From this version on, a new member gets its id and must join again with it (KIP-394).
@@ -93,7 +93,7 @@ fn embedded(image: &Image, request: &JoinGroupRequest, names: &[String]) -> Opti
         let topic = image.topic(name)?;
         Some((topic.id, i32::try_from(topic.partitions.len()).ok()?))
     };
-    Some(Embedded { topics: names.iter().filter_map(known).collect(), owned: spots(image, owned) })
+    Some(Embedded { topics: names.iter().filter_map(known).collect(), owned: topic_partitions(image, owned) })
 }
 
 fn respond(call: &Call, joined: JoinResult) -> JoinGroupResponse {

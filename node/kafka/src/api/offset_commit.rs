@@ -1,6 +1,6 @@
 //! OffsetCommit (8), by group members and by clients that assign partitions themselves. Topics are named by id from
 //! version 10 on. Invariant: the response follows the commit, and invalid partitions are never proposed.
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
 use node_core::access::{Permit, Read, Run};
@@ -60,7 +60,7 @@ fn check(
     found: Result<&Topic, ErrorCode>,
     asked: &OffsetCommitRequestTopic,
     metadata_max: usize,
-    offsets: &mut Vec<(Spot, Offset)>,
+    offsets: &mut Vec<(TopicPartition, Offset)>,
 ) -> OffsetCommitResponseTopic {
     let mut partition = |partition: &OffsetCommitRequestPartition| {
         let sent = SentOffset {

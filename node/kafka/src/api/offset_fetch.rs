@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::{Group, Kind, Offset};
@@ -15,7 +15,7 @@ use wire::kafka::messages::offset_fetch::{
 use wire::kafka::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::groups::{code, spot};
+use super::groups::{code, topic_partition};
 use super::{NONE, topic, uuid};
 use crate::Call;
 
@@ -68,15 +68,15 @@ fn plain(call: &Call, fetched: OffsetFetchResponseGroup) -> OffsetFetchResponse 
 struct Offsets<'a> {
     group: Option<&'a Group>,
     /// The partitions whose offset a transaction may still replace, if the client wants to wait for that (KIP-447).
-    unstable: Option<&'a BTreeSet<Spot>>,
+    unstable: Option<&'a BTreeSet<TopicPartition>>,
 }
 
 impl Offsets<'_> {
-    fn of(self, spot: &Spot) -> OffsetFetchResponsePartitions {
-        if self.unstable.is_some_and(|unstable| unstable.contains(spot)) {
-            return refused(spot.partition.0, ErrorCode::UnstableOffsetCommit);
+    fn of(self, topic_partition: &TopicPartition) -> OffsetFetchResponsePartitions {
+        if self.unstable.is_some_and(|unstable| unstable.contains(topic_partition)) {
+            return refused(topic_partition.partition.0, ErrorCode::UnstableOffsetCommit);
         }
-        partition(spot.partition.0, self.group.and_then(|group| group.offsets.get(spot)))
+        partition(topic_partition.partition.0, self.group.and_then(|group| group.offsets.get(topic_partition)))
     }
 }
 
@@ -88,7 +88,7 @@ async fn read(
     let id = asked.group_id.as_str();
     call.authorize(Describe, Resource::group(id))?;
     let image = call.rooms().image();
-    let read = |group: Option<&Group>, pending: &BTreeSet<Spot>| {
+    let read = |group: Option<&Group>, pending: &BTreeSet<TopicPartition>| {
         may_read(group, asked)?;
         let offsets = Offsets { group, unstable: require_stable.then_some(pending) };
         Ok(match &asked.topics {
@@ -144,7 +144,10 @@ fn some(
         Err(ErrorCode::UnknownTopicOrPartition) => return nothing(asked.clone(), ErrorCode::None),
         Err(code) => return nothing(asked.clone(), code),
     };
-    let offset = |index: &i32| spot(&found, *index).map_or_else(|_| partition(*index, None), |spot| offsets.of(&spot));
+    let offset = |index: &i32| {
+        topic_partition(&found, *index)
+            .map_or_else(|_| partition(*index, None), |topic_partition| offsets.of(&topic_partition))
+    };
     OffsetFetchResponseTopics {
         name: asked.name.clone(),
         topic_id: asked.topic_id,
@@ -155,8 +158,8 @@ fn some(
 
 fn all(call: &Call, image: &Image, offsets: Offsets<'_>) -> Vec<OffsetFetchResponseTopics> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
-    for spot in offsets.group.iter().flat_map(|group| group.offsets.keys()) {
-        topics.entry(spot.topic).or_default().push(offsets.of(spot));
+    for topic_partition in offsets.group.iter().flat_map(|group| group.offsets.keys()) {
+        topics.entry(topic_partition.topic).or_default().push(offsets.of(topic_partition));
     }
     let answer = |(id, partitions)| {
         let topic = image.topic_by_id(id).filter(|topic| call.may_describe(Resource::topic(&topic.name)))?;

@@ -46,7 +46,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let image = call.rooms().image();
     let transaction = check_request(&call, &request);
     let headers = headers_to_follow(&call, &request);
-    let timeout = patience(acks, request.timeout_ms);
+    let timeout = commit_timeout(acks, request.timeout_ms);
     let mut admission = BatchValidator::new(call.rooms().clock().stamp_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
         admission = admission.without_zstd();
@@ -143,7 +143,7 @@ fn run_validation<T>(bytes: usize, validate: impl FnOnce() -> T) -> T {
 
 /// How long to wait for the commit. As in Kafka, the request's timeout applies only to acks=all: other producers expect
 /// an immediate response, and would resend records that are about to be committed.
-fn patience(acks: i16, timeout_ms: i32) -> Duration {
+fn commit_timeout(acks: i16, timeout_ms: i32) -> Duration {
     match acks {
         ACKS_ALL => Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX),
         _ => TIMEOUT_MAX,
@@ -332,9 +332,9 @@ mod tests {
 
     #[test]
     fn the_produce_timeout_applies_only_with_acks_all() {
-        assert_eq!(patience(ACKS_ALL, 1_500), Duration::from_millis(1_500));
-        assert_eq!(patience(ACKS_ALL, -1), Duration::ZERO);
-        assert_eq!(patience(ACKS_ALL, i32::MAX), TIMEOUT_MAX);
-        assert_eq!([0, 1].map(|acks| patience(acks, 1)), [TIMEOUT_MAX; 2]);
+        assert_eq!(commit_timeout(ACKS_ALL, 1_500), Duration::from_millis(1_500));
+        assert_eq!(commit_timeout(ACKS_ALL, -1), Duration::ZERO);
+        assert_eq!(commit_timeout(ACKS_ALL, i32::MAX), TIMEOUT_MAX);
+        assert_eq!([0, 1].map(|acks| commit_timeout(acks, 1)), [TIMEOUT_MAX; 2]);
     }
 }

@@ -1,7 +1,7 @@
 //! ShareGroupHeartbeat (76): a member of a share group joins, stays alive or leaves (KIP-932).
 use std::collections::BTreeSet;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::Beaten;
 use model::coordinator::consumer::{JOINS, LEAVES};
 use node_core::access::Read;
@@ -63,7 +63,7 @@ fn fault(request: &ShareGroupHeartbeatRequest) -> Option<&'static str> {
     }
 }
 
-fn assignment(assigned: &BTreeSet<Spot>) -> Assignment {
+fn assignment(assigned: &BTreeSet<TopicPartition>) -> Assignment {
     let topic = |(id, partitions)| TopicPartitions { topic_id: uuid(id), partitions, ..Default::default() };
     Assignment { topic_partitions: by_topic(assigned).map(topic).collect(), ..Default::default() }
 }

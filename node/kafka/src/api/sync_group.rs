@@ -9,7 +9,7 @@ use node_core::groups::{CoordinatorError, SyncResult};
 use wire::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 
-use super::groups::{code, spots, who};
+use super::groups::{code, topic_partitions, who};
 use crate::Call;
 
 /// From this version on, a member must name the protocol that it believes was chosen (KIP-559).
@@ -45,7 +45,7 @@ fn sync(call: &Call, request: SyncGroupRequest) -> Result<Sync, ErrorCode> {
     let part = |of: wire::kafka::messages::sync_group::SyncGroupRequestAssignment| Part {
         member: of.member_id.to_string(),
         bytes: of.assignment.to_vec(),
-        spots: subscription::only_partitions(of.assignment).map(|named| spots(&image, named)),
+        topic_partitions: subscription::only_partitions(of.assignment).map(|named| topic_partitions(&image, named)),
     };
     Ok(Sync {
         who,
@@ -57,13 +57,13 @@ fn sync(call: &Call, request: SyncGroupRequest) -> Result<Sync, ErrorCode> {
 
 /// The bytes that the group's leader sent, or the coordinator's own assignment in the consumer format.
 fn assignment(image: &Image, share: Share) -> Bytes {
-    let spots = match share {
+    let topic_partitions = match share {
         Share::Bytes(bytes) => return Bytes::from(bytes),
-        Share::Spots(spots) => spots,
+        Share::Partitions(topic_partitions) => topic_partitions,
     };
     let mut topics = BTreeMap::<_, Vec<i32>>::new();
-    for spot in spots {
-        topics.entry(spot.topic).or_default().push(spot.partition.0);
+    for topic_partition in topic_partitions {
+        topics.entry(topic_partition.topic).or_default().push(topic_partition.partition.0);
     }
     let named = |(id, partitions)| Some((image.topic_by_id(id)?.name.as_str(), partitions));
     subscription::assignment(&topics.into_iter().filter_map(named).collect::<Vec<_>>())

@@ -1,6 +1,6 @@
 //! TxnOffsetCommit (28): offsets that count once their transaction commits (KIP-447), sent to the group's coordinator.
 //! Invariant: invalid partitions are never proposed.
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::Topic;
 use model::coordinator::{Commit, Offset};
 use node_core::access::{Permit, Read};
@@ -54,7 +54,7 @@ fn check(
     found: Result<&Topic, ErrorCode>,
     asked: &TxnOffsetCommitRequestTopic,
     metadata_max: usize,
-    offsets: &mut Vec<(Spot, Offset)>,
+    offsets: &mut Vec<(TopicPartition, Offset)>,
 ) -> TxnOffsetCommitResponseTopic {
     let partition = |sent: &TxnOffsetCommitRequestPartition| {
         let partition_index = sent.partition_index;

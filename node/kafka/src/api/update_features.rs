@@ -5,7 +5,7 @@ use wire::kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureR
 use wire::kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use wire::kafka::{ErrorCode, Str};
 
-use super::control::{self, patience, refuse_twice};
+use super::control::{self, clamp_timeout, refuse_twice};
 use crate::Call;
 use crate::errors::KafkaError;
 
@@ -24,7 +24,7 @@ pub(crate) async fn answer(call: Call, request: UpdateFeaturesRequest) -> Update
     let command = |updates| Command::UpdateFeatures(UpdateFeatures { updates, validate_only });
     let results = match items.iter().find_map(|item| item.as_ref().err().cloned()) {
         Some(refusal) => names.iter().map(|_| Err(refusal.clone())).collect(),
-        None => control::each(&call, patience(request.timeout_ms), items, command, outcome::each).await,
+        None => control::each(&call, clamp_timeout(request.timeout_ms), items, command, outcome::each).await,
     };
     response(version, names.into_iter().zip(results.into_iter().map(Result::err)).collect())
 }

@@ -13,7 +13,7 @@ use storage::codec;
 
 use super::replay::{self, Coverage, Log, Script};
 use crate::golden_tests::controller::TOPIC;
-use crate::golden_tests::coordinator::{SPOT, beat, offset, share, who};
+use crate::golden_tests::coordinator::{TOPIC_PARTITION, beat, offset, share, who};
 use crate::machine::Machine;
 
 const LOGS: &[(&str, Script)] = &[
@@ -70,7 +70,7 @@ fn epochs(log: &mut Log<'_>) {
     let change = |change| TransactionCommand::Change { id: "till".to_owned(), completed: None, change };
     let complete = |number| TransactionCommand::Complete(vec![("till".to_owned(), number)]);
     let expire = || TransactionCommand::ExpireIds { expiration_ms: 1_000 };
-    let participants = Participants { partitions: [SPOT].into(), ..Participants::default() };
+    let participants = Participants { partitions: [TOPIC_PARTITION].into(), ..Participants::default() };
     let add = |epoch| change(TransactionChange::Add { producer: producer(epoch), participants: participants.clone() });
     let end = |epoch, outcome, raises_epoch| {
         let end = EndTransaction { producer: producer(epoch), outcome, raises_epoch, number: None, fresh_id: None };
@@ -107,7 +107,7 @@ fn epochs(log: &mut Log<'_>) {
 fn offsets(log: &mut Log<'_>) {
     let commit = |position| Commit {
         who: Who { group: who().group, generation: -1, ..Who::default() },
-        offsets: vec![(SPOT, Offset { offset: position, ..offset() })],
+        offsets: vec![(TOPIC_PARTITION, Offset { offset: position, ..offset() })],
     };
     let pending = |number, position| {
         let begin = Begin { number, shard: 3, digest: 5 };

@@ -46,11 +46,11 @@ mod tests {
     use super::super::{RocksEngine, RocksOptions};
     use crate::{Engine, Options, Writer};
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
     async fn why_closed(writer: &Writer) -> String {
         let mut closed = writer.closed();
-        let closed = timeout(PATIENCE, closed.wait_for(Option::is_some)).await.unwrap().unwrap();
+        let closed = timeout(WAIT_TIMEOUT, closed.wait_for(Option::is_some)).await.unwrap().unwrap();
         closed.as_ref().unwrap().why.to_string()
     }
 

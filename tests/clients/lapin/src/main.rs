@@ -17,7 +17,7 @@ use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProper
 use tokio::time::{sleep, timeout};
 
 const NAME: &str = "lapin 4.12.3";
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a check waits to be sure that nothing arrives.
 const SILENCE: Duration = Duration::from_millis(700);
 const TIME_LIMIT: Duration = Duration::from_secs(120);
@@ -103,7 +103,7 @@ enum Then {
 }
 
 async fn next(consumer: &mut Consumer) -> Result<Delivery, Failure> {
-    let delivery = timeout(PATIENCE, consumer.next()).await.map_err(|_| format!("no delivery for {PATIENCE:?}"))?;
+    let delivery = timeout(WAIT_TIMEOUT, consumer.next()).await.map_err(|_| format!("no delivery for {WAIT_TIMEOUT:?}"))?;
     Ok(delivery.ok_or("the consumer ended")??)
 }
 
@@ -152,7 +152,7 @@ async fn work_queue(publisher: Session, consumer: Session) -> Checked {
     publisher.publish(&publisher.queue, &numbered(COUNT), BasicProperties::default().with_delivery_mode(2)).await?;
     let mut got = Vec::new();
     while got.len() < COUNT {
-        let body = timeout(PATIENCE, done.recv()).await.map_err(|_| format!("{} of {COUNT} done", got.len()))?;
+        let body = timeout(WAIT_TIMEOUT, done.recv()).await.map_err(|_| format!("{} of {COUNT} done", got.len()))?;
         got.extend(body);
     }
     got.sort_unstable();

@@ -19,8 +19,8 @@ impl Shard {
 
     /// The committed offset of partition 0, and whether it is stable.
     pub(super) fn fetch(&self) -> (Option<i64>, bool) {
-        let committed = self.machine.group(GROUP).and_then(|group| group.offsets.get(&spot(0)));
-        (committed.map(|offset| offset.offset), !self.machine.unstable_offsets(GROUP).contains(&spot(0)))
+        let committed = self.machine.group(GROUP).and_then(|group| group.offsets.get(&topic_partition(0)));
+        (committed.map(|offset| offset.offset), !self.machine.unstable_offsets(GROUP).contains(&topic_partition(0)))
     }
 
     /// Transaction 5 of producer 1 has the pending offset 10.
@@ -141,7 +141,10 @@ fn a_pending_offset_keeps_its_group_and_the_committed_offset_from_expiring() {
 fn a_deletion_drops_pending_offsets() {
     for deletion in [
         Command::DeleteGroup(GROUP.to_owned()),
-        Command::DeleteOffsets { group: GROUP.to_owned(), spots: vec![(spot(0), "t".to_owned())] },
+        Command::DeleteOffsets {
+            group: GROUP.to_owned(),
+            topic_partitions: vec![(topic_partition(0), "t".to_owned())],
+        },
         Command::ForgetTopics(Shard::pending().machine.topics().into_iter().collect()),
     ] {
         let mut shard = Shard::pending();

@@ -45,11 +45,11 @@ impl Meter {
         i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    /// Spends 1 and returns the debt before it, unless that debt is above `patience`.
-    pub(crate) fn reserve(&self, patience: Duration) -> Option<Duration> {
+    /// Spends 1 and returns the debt before it, unless that debt is above `timeout`.
+    pub(crate) fn reserve(&self, timeout: Duration) -> Option<Duration> {
         let mut state = self.state.lock();
         let debt = state.pace.until_saved(self.now_ms(), Duration::ZERO);
-        if debt > patience {
+        if debt > timeout {
             return None;
         }
         state.pace.charge(self.now_ms(), 1);

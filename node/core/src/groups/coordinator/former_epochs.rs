@@ -3,7 +3,7 @@
 //! A new coordinator knows this from the replicated state for each member's previous epoch, and refuses older ones.
 use std::collections::BTreeMap;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::consumer::JOINS;
 use model::coordinator::{Beaten, Commit, ConsumerMember, Who};
 
@@ -23,7 +23,7 @@ impl Coordinator {
     pub(super) fn inherit_partitions(&mut self, who: &Who) {
         let held_since = self.read_member(who, |member| {
             let since = if member.epoch_before > JOINS { member.epoch_before } else { member.epoch };
-            member.assigned.union(&member.revoking).map(|spot| (*spot, since)).collect()
+            member.assigned.union(&member.revoking).map(|topic_partition| (*topic_partition, since)).collect()
         });
         if let (Some(session), Some(held_since)) = (self.session(who), held_since) {
             session.held_since = held_since;
@@ -35,10 +35,10 @@ impl Coordinator {
         let revoking = self.read_member(who, |member| member.revoking.clone()).unwrap_or_default();
         let Some(session) = self.session(who) else { return };
         let before = std::mem::take(&mut session.held_since);
-        let before: BTreeMap<Spot, i32> = if who.generation > JOINS { before } else { BTreeMap::new() };
+        let before: BTreeMap<TopicPartition, i32> = if who.generation > JOINS { before } else { BTreeMap::new() };
 
-        for spot in beaten.assigned.iter().flatten().chain(&revoking) {
-            session.held_since.insert(*spot, before.get(spot).copied().unwrap_or(beaten.epoch));
+        for topic_partition in beaten.assigned.iter().flatten().chain(&revoking) {
+            session.held_since.insert(*topic_partition, before.get(topic_partition).copied().unwrap_or(beaten.epoch));
         }
     }
 
@@ -48,8 +48,11 @@ impl Coordinator {
         let Some(current) = self.read_member(&commit.who, |member| member.epoch) else { return };
         let Some(session) = self.session(&commit.who) else { return };
 
-        let is_held = |spot: &Spot| session.held_since.get(spot).is_some_and(|since| *since <= sent);
-        if JOINS < sent && sent < current && commit.offsets.iter().all(|(spot, _)| is_held(spot)) {
+        let is_held = |topic_partition: &TopicPartition| {
+            session.held_since.get(topic_partition).is_some_and(|since| *since <= sent)
+        };
+        if JOINS < sent && sent < current && commit.offsets.iter().all(|(topic_partition, _)| is_held(topic_partition))
+        {
             commit.who.generation = current;
         }
     }

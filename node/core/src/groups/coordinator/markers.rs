@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::NodeId;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::controller::Image;
 use tokio::time::{Instant, sleep};
 
@@ -67,7 +67,7 @@ impl Coordinator {
 
     /// The participant's leader. For a partition that the image lacks it is this node, which finds out whether the
     /// topic is deleted.
-    fn receiver(&self, image: &Image, to: Spot) -> Option<NodeId> {
+    fn receiver(&self, image: &Image, to: TopicPartition) -> Option<NodeId> {
         match image.topic_by_id(to.topic).and_then(|topic| topic.partition(to.partition)) {
             Some(partition) => self.context.router.leader(partition.group).node,
             None => Some(self.context.node),

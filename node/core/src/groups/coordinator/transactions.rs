@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::config::{LATE_END_GUARD, TRANSACTIONAL_ID_EXPIRATION};
 use model::coordinator::transaction::{
     Changed, Marker, Participants, PendingCommit, Transaction, TransactionChange, TransactionCode, TransactionCommand,
@@ -269,12 +269,12 @@ impl Coordinator {
     }
 
     /// The partitions, and the shards of the groups.
-    fn receivers(&self, participants: Participants) -> Option<BTreeSet<Spot>> {
+    fn receivers(&self, participants: Participants) -> Option<BTreeSet<TopicPartition>> {
         let image = self.context.image.borrow();
         let mut receivers = participants.partitions;
         for group in &participants.groups {
             let (topic, partition) = image.shard_of(group)?;
-            receivers.insert(Spot { topic, partition });
+            receivers.insert(TopicPartition { topic, partition });
         }
         Some(receivers)
     }

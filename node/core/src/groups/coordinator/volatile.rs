@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::{Phase, Who};
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ pub struct Session {
     /// A heartbeat of the member waits for its commit.
     pub beats: bool,
     /// In the consumer protocol: the epoch since which the member has held each of its partitions.
-    pub held_since: BTreeMap<Spot, i32>,
+    pub held_since: BTreeMap<TopicPartition, i32>,
 }
 
 impl Session {

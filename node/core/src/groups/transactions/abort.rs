@@ -4,7 +4,7 @@ use model::controller::security::{Operation, Resource};
 use model::transaction::ProducerEpoch;
 
 use super::old_rows::OpenRow;
-use super::spot;
+use super::topic_partition;
 use crate::access::{Alter, Caller, Forbidden};
 use crate::base::{AskError, PartitionRef};
 use crate::groups::{Groups, confirm};
@@ -64,7 +64,7 @@ impl Groups {
             return Err(NotAborted::OtherEpoch);
         }
 
-        let row = OpenRow { place: spot(partition), producer, begin: open.begin };
+        let row = OpenRow { place: topic_partition(partition), producer, begin: open.begin };
         let mut listed = self.list_shard(open.begin.shard, TransactionFilter::Keys([row.key()].into())).await?;
         let Some((key, report)) = listed.rows.pop() else {
             return if self.abort_row(row).await { Ok(()) } else { Err(NotAborted::NotLeader) };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::assign::Spot;
+use model::assign::TopicPartition;
 use model::coordinator::transaction::Marker;
 use model::transaction::{Begin, End, Outcome, ProducerEpoch};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ struct Check {
 /// An open transaction in a partition or a shard.
 #[derive(Clone, Copy)]
 pub(super) struct OpenRow {
-    pub(super) place: Spot,
+    pub(super) place: TopicPartition,
     pub(super) producer: ProducerEpoch,
     pub(super) begin: Begin,
 }
@@ -59,7 +59,7 @@ impl Groups {
     fn open_rows(&self) -> Vec<OpenRow> {
         let mut rows = Vec::new();
         for local in self.router.locals().iter().filter(|local| local.role().is_leader) {
-            let place = Spot { topic: local.placement().id, partition: local.placement().index };
+            let place = TopicPartition { topic: local.placement().id, partition: local.placement().index };
             let row = |producer, begin| OpenRow { place, producer, begin };
             let raft = local.raft();
             raft.partition(|log| rows.extend(log.open_transactions().map(|open| row(open.producer, open.begin))));

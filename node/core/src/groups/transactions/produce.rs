@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::abandoned::{ProduceConnection, reject_reused_sequence};
-use super::{TransactionError, spot};
+use super::{TransactionError, topic_partition};
 use crate::access::{Permit, TransactionalId, Write};
 use crate::base::{Error, PartitionRef};
 use crate::groups::{CoordinatorError, Groups};
@@ -249,11 +249,11 @@ impl TransactionalProduce {
             self.unverified.push(partition);
         }
         let (reply_to, released) = oneshot::channel();
-        let patience = request.timeout;
+        let request_timeout = request.timeout;
         list.push(Waiting { request, sequence, reply_to, _admission: admission });
 
         let appending = async move { released.await.unwrap_or(Err(TransactionError::Unverified))?.await };
-        Ok(timeout(patience, appending).map(|in_time| in_time.unwrap_or(Err(Error::Timeout.into()))).boxed())
+        Ok(timeout(request_timeout, appending).map(|in_time| in_time.unwrap_or(Err(Error::Timeout.into()))).boxed())
     }
 }
 
@@ -269,8 +269,10 @@ impl Drop for TransactionalProduce {
         tokio::spawn(self.groups.tasks.finite("transaction verification", async move {
             let mut questions = Vec::new();
             for some in partitions.chunks(ITEMS_PER_QUESTION) {
-                let participants =
-                    Participants { partitions: some.iter().copied().map(spot).collect(), ..Participants::default() };
+                let participants = Participants {
+                    partitions: some.iter().copied().map(topic_partition).collect(),
+                    ..Participants::default()
+                };
                 let verification = Verification { id: id.clone(), producer, participants, adds };
                 questions.push(verify_batches(&groups, verification, writer, some));
             }

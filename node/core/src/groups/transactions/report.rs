@@ -237,9 +237,10 @@ impl Groups {
         participants: &Participants,
     ) -> TransactionReport {
         let mut partitions = Vec::new();
-        for spot in &participants.partitions {
-            if let Some(topic) = image.topic_by_id(spot.topic) {
-                partitions.push(TransactionPartition { topic: topic.name.clone(), partition: spot.partition.0 });
+        for topic_partition in &participants.partitions {
+            if let Some(topic) = image.topic_by_id(topic_partition.topic) {
+                partitions
+                    .push(TransactionPartition { topic: topic.name.clone(), partition: topic_partition.partition.0 });
             }
         }
         partitions.sort();

@@ -23,7 +23,7 @@ async fn what_compaction_drops_is_not_delivered_again_and_the_rest_keeps_its_cou
         batch.push(now_ms, Some(b"key"), Some(b"job"));
     }
     let mut batch = batch.build().unwrap();
-    let append = AppendRequest { partition: JOBS, batches: vec![batch.clone()], begin: None, timeout: PATIENCE };
+    let append = AppendRequest { partition: JOBS, batches: vec![batch.clone()], begin: None, timeout: WAIT_TIMEOUT };
     scene.rooms.log.append(append).await.unwrap();
     assert_eq!(acquire(&session, JOBS).await.len(), 4);
     for _ in 4..6 {

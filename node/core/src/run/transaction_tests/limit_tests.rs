@@ -16,7 +16,7 @@ async fn write_and_abort(rooms: &Rooms, sequence: i32, value: &[u8]) -> Result<(
     let number = u64::try_from(sequence).unwrap() + 1;
     let begin = Some(Begin { number, shard: 0, digest: 0 });
     let batches = vec![batch.build().unwrap()];
-    rooms.log.append(AppendRequest { partition: partition(0), batches, begin, timeout: PATIENCE }).await?;
+    rooms.log.append(AppendRequest { partition: partition(0), batches, begin, timeout: WAIT_TIMEOUT }).await?;
     rooms.log.end_transaction(partition(0), producer, End { number, outcome: Outcome::Abort, next_epoch: 0 }, 0).await
 }
 

@@ -28,7 +28,7 @@ use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::responses::MAYBE_APPENDED;
 use crate::delivery::queue::sync_state;
 use crate::delivery::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
-use crate::log::linger::{Linger, Patience};
+use crate::log::linger::{Linger, LingerLimits};
 use crate::peer::link::Failure;
 use crate::rpc::queues::{Attachment, Item, Request, Response, Unpublished};
 
@@ -82,7 +82,7 @@ impl InFlight {
             all: FuturesUnordered::new(),
             publishing: None,
             floor: 0,
-            linger: Linger::new(Patience::GATEWAY),
+            linger: Linger::new(LingerLimits::GATEWAY),
             settles: 0,
             again_at: now,
             pauses: BACKOFF,

@@ -140,8 +140,8 @@ pub(crate) fn is_marked(batch: &[u8]) -> bool {
 
 /// Reads the part of the log's tail that is young enough to be resent, by this node's clock.
 pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> RecentAppends {
-    let patience_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
-    let oldest_ms = context.clock().wall_ms().saturating_sub(patience_ms + CLOCKS_DIFFER_MS);
+    let timeout_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
+    let oldest_ms = context.clock().wall_ms().saturating_sub(timeout_ms + CLOCKS_DIFFER_MS);
     let tail = local.raft().partition(|machine| {
         let end = machine.high_watermark();
         (machine.log_start().max(end - RECORDS_MAX)..end, machine.max_timestamp().0 >= oldest_ms)

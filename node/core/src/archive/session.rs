@@ -1,5 +1,5 @@
 //! A node's time as the archiver: the chain that its rounds extend, and that its upkeep replaces.
-//! Invariant: a term begins without a chain, so a node never builds on what it knew before another archived.
+//! Invariant: a session begins without a chain, so a node never builds on what it knew before another archived.
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ use super::error::FormatError;
 use super::names::{GenerationName, PointName};
 use super::place::Archive;
 
-pub(super) struct Term {
+pub(super) struct ArchiverSession {
     pub archiver: Archiver,
     pub began: Instant,
     pub round_ended: Notify,
@@ -51,7 +51,7 @@ impl Head {
     }
 }
 
-impl Term {
+impl ArchiverSession {
     pub fn new(archiver: Archiver) -> Self {
         Self { archiver, began: Instant::now(), round_ended: Notify::new(), head: Mutex::default() }
     }
