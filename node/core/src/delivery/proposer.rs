@@ -17,6 +17,7 @@ use super::leases::prolongations;
 use super::proposals::{BATCH_MAX, Proposal, QueuedTake};
 use super::served_log::{ServedLog, commit};
 use super::share_group::leader::{ShareGroupLeader, recalls};
+use crate::config::log_targets;
 use crate::peer::clock::TimeOfDay;
 use crate::rpc::streams::CallError;
 
@@ -197,7 +198,8 @@ impl Proposer {
         match commit(self.log.local.raft(), entry_of(commands, self.log.context.clock().now())).await {
             Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
             outcome => {
-                tracing::debug!(group = self.log.local.group().0, ?outcome, "failed to commit stream commands");
+                let group = self.log.local.group().0;
+                tracing::debug!(target: log_targets::PROPOSER, group, ?outcome, "failed to commit stream commands");
                 None
             }
         }

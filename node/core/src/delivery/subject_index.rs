@@ -18,6 +18,7 @@ use model::partition::PartitionMachine;
 use model::stream::{StreamRefusal, StreamView};
 
 use self::query::{Hits, Query, Subjects, WANTED_MAX};
+use crate::config::log_targets;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::delivery::served_log::ServedLog;
@@ -224,7 +225,8 @@ impl SubjectIndex {
         match storage.derived(self.log.local.group(), move |stored| lookup::find(stored, replica, &asked)).await {
             Ok(hits) => Ok(hits),
             Err(error) => {
-                tracing::debug!(group = self.log.local.group().0, %error, "failed to read the subject index");
+                let group = self.log.local.group().0;
+                tracing::debug!(target: log_targets::SUBJECT_INDEX, group, %error, "failed to read the subject index");
                 self.scan_hits(query).await
             }
         }
