@@ -1,6 +1,11 @@
-//! The metadata of the cluster: nodes, topics, placement, configs, producer-id blocks.
-//! Owns the image; every accepted command makes a new version of it, copy-on-write, so readers keep theirs.
-//! Invariant: commands carry all random values and times; a refused command changes nothing.
+//! The state machine of the cluster's metadata: nodes, topics, placement, configs and producer-id blocks.
+//!
+//! Every accepted command creates a new version of the metadata image, while readers keep their old versions. The
+//! versions share their unchanged parts (`crate::shared`), and in-memory indexes avoid searches. Tasks that follow the
+//! image visit only the partitions that `Image::changed_since` returns. They rescan all partitions after a snapshot is
+//! installed, after a policy changes, or when they have fallen 4,096 changes behind.
+//!
+//! Invariants: commands carry all random values and times, and a rejected command changes nothing.
 
 pub mod annotations;
 pub mod configs;

@@ -1,6 +1,11 @@
-//! Cursors record what the consumers of a log have done with its messages. The log's own Raft group replicates them.
-//! This module holds the ack-set cursor of queues, its commands, and the metadata of messages. The offsets of consumer
-//! groups live in `coordinator::offsets`.
+//! A cursor records what the consumers of a log have done with its messages. The log's own Raft group replicates the
+//! cursor (ADR 012). The offsets of Kafka consumer groups are in `coordinator::offsets` instead.
+//!
+//! A queue's cursor is an *ack-set* (`ackset`). It holds a floor below which every message is settled, and the settled
+//! offsets above the floor, in at most 8 KiB per 65,536 offsets. An ordinary ready message needs no state; failed,
+//! delayed, expiring and dead-lettered messages do. The leader commits acknowledgements in `CursorBatch` entries.
+//!
+//! A message's priority, delay and expiry are stored in a part of the append entry that consumers never see (`meta`).
 
 pub mod ackset;
 mod meta;

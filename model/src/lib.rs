@@ -1,6 +1,12 @@
-//! What replicated data means: ids, entries, the partition and controller machines, limits, invariants.
-//! Pure: the same entries give the same state on every replica. Never: tokio, clocks, rand, HashMap, files,
-//! sockets, logging.
+//! The replicated state machines (`partition`, `coordinator` and `controller`), with their ids, entry format, limits
+//! and invariants.
+//!
+//! The same entries must produce the same state on every replica. This crate therefore never uses tokio, clocks,
+//! randomness, `HashMap`, files, sockets or logging.
+//!
+//! During an upgrade, nodes store nothing that the older release cannot read until the operator finalizes the upgrade
+//! (ADR 016). Each command declares the *storage level* that it needs (`level`), and `raft::gate` checks that level
+//! before proposing. New types are encoded with their field names, so that fields can be added (`named`, ADR 019).
 #![forbid(unsafe_code)]
 
 mod append;

@@ -1,7 +1,35 @@
-//! What a log holds for its readers and named cursors (ADR 022): the ids of its records, the records that are removed,
-//! the rules by which it keeps them (ADR 024), and the cursors. Replicated, from storage level 4 on.
-//! `partition/streams` applies it together with the log's start.
-//! Invariants: ids grow with offsets; no cursor refuses an append, and only in `interest` does one change a cursor.
+//! The replicated state that a log holds for its readers and named cursors (ADR 022): record ids, removed records,
+//! retention rules (ADR 024) and the cursors. `partition::streams` applies changes to this state together with the log
+//! start. It exists from storage level 4 on, and one command switches a log to the rules of level 5 (`upgrade`,
+//! ADR 027).
+//!
+//! # Records
+//! The state machine gives each record an id, normally the leader's time and the offset plus one (`ids`). Other ids
+//! occur when a writer chooses them or the clock goes back, and are stored as runs. Removed records are a set of
+//! offsets. The log start advances past a removed prefix, and compaction frees the rest once that halves the log.
+//!
+//! # Named cursors
+//! A named cursor is fully replicated (`cursor`). It holds an ack-set of the messages that are left to deliver, and the
+//! owner of each pending message. A cursor with leases also holds the time at which each pending message is due for
+//! redelivery (`leases`). Pausing such a cursor stores a time before which the leader delivers nothing.
+//!
+//! When a deletion must spare unacknowledged records, the state machine decides whether a cursor still needs each
+//! record, by the same rule as JetStream's interest retention (`deletion`, ADR 031). Such a trim proceeds in steps,
+//! each of which lists its records.
+//!
+//! # Deadlines
+//! A record or a whole stream can have a deadline (`deadlines`, ADR 030). The deadline's *generation* identifies the
+//! write or renewal that set it. The state machine never compares deadlines with a time. Instead, each replica notes on
+//! its monotonic clock when it applied a deadline (`raft::deadlines`), and the leader proposes the expiry of the
+//! generations that are due. An expired stream accepts no more records, and its leader deletes its topic.
+//!
+//! # Restoring a stream
+//! A restore gives a new stream the offsets of the copy, relocates the records into it, and then installs the ids and
+//! cursors with one command (`partition::load`, ADR 018). The log rejects appends until that command is applied.
+//!
+//! # Invariants
+//! Ids grow with offsets. A cursor never causes an append to be rejected, and an append changes a cursor only in
+//! `interest`.
 
 mod claim;
 mod command;

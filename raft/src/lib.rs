@@ -1,6 +1,12 @@
-//! The Raft groups of a node: openraft over `storage` and a `Transport` that the node provides.
-//! Owns openraft (none of its types is public) and the only `storage::Writer`.
-//! Must never name a socket, an address or a client protocol.
+//! Runs the Raft groups of a node, using openraft over `storage` and a `Transport` that the node provides (ADRs 003 and
+//! 036). This crate exposes no openraft types and owns the only `storage::Writer`. It knows nothing of sockets,
+//! addresses or client protocols.
+//!
+//! `group` proposes entries, and `state_machine` applies the committed ones to the state machines of `model`.
+//!
+//! Every partition is a Raft group, so the groups avoid unnecessary messages. Followers learn of a commit with the next
+//! entry or heartbeat (ADR 025). The leader of a busy partition skips the heartbeats that its entries make redundant.
+//! An idle partition stops its Raft timers and relies on the heartbeats between nodes (`sleep`, ADR 006).
 #![forbid(unsafe_code)]
 
 pub mod backup;

@@ -1,7 +1,18 @@
-//! The log and the tables of one node: the trait `Engine` (RocksDB, or a simulated disk), the committer, the tail
-//! cache. Owns rocksdb, the key layout, every fsync, and `codec` (bincode). Never knows consensus or a client protocol.
-//! Invariants: changes are written in the order in which `Writer` accepts them; a synced change whose `Done` got `Ok`
-//! survives any crash.
+//! Stores the logs and tables of one node in an `Engine`, which is RocksDB (ADRs 002 and 014) or a simulated disk. This
+//! crate owns the key layout, the encoding (`codec`, bincode), the tail cache of recent entries, and every fsync. It
+//! knows nothing of Raft or client protocols. `committer` writes the changes of all groups in shared batches.
+//!
+//! # Recovery
+//! A state machine's rows and its applied index are one atomic write, ordered after the entries that they depend on.
+//! After a crash, the tables therefore match the applied index. That write may be deferred for less than a second,
+//! because later entries replace most rows (`deferred`).
+//!
+//! An I/O error closes the committer permanently, and nothing more is acknowledged. The same happens after a failed
+//! sync of one of the few rows that bypass the committer (`guarded`).
+//!
+//! # Invariants
+//! Changes are written in the order in which `Writer` accepts them. A synced change whose `Done` received `Ok` survives
+//! any crash.
 #![forbid(unsafe_code)]
 
 pub mod codec;

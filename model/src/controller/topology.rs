@@ -1,6 +1,15 @@
-//! Exchanges, queues and bindings, by virtual host. A queue is a topic of one partition, whose machine holds its
-//! messages. Invariant: both ends of a binding and the topic of a queue exist; a deletion removes whatever refers to
-//! the deleted thing.
+//! The exchanges, queues and bindings of each virtual host. A queue is a topic with one partition.
+//!
+//! The way a log was created determines its *kind*: topic, queue, RabbitMQ stream, Redis stream, JetStream stream or
+//! bucket (`kinds`). One table says which operations apply to which kind (`operations`). The core consults that table,
+//! and each protocol only translates a rejection into its own error.
+//!
+//! Redis strings are one more kind, and are all stored in one hidden log (`strings`, ADR 030). `Image::topic` omits its
+//! topic, and its stream belongs to no virtual host, so no client can find the log by name. Code that manages replicas
+//! uses `Image::any_topic`.
+//!
+//! Invariant: both ends of a binding and the topic of a queue exist. Deleting an object also removes everything that
+//! refers to it.
 
 mod arguments;
 mod declared;

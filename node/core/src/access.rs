@@ -1,6 +1,34 @@
-//! Who is at a door, and what that caller may do: TLS, logins, roles, rules, quotas and the audit log.
-//! Invariant: every judgement reads the image anew, so a change holds at once on each node that has applied it.
-//! Never: changes security, which `cluster::security` does, or speaks a protocol.
+//! Authenticates and authorizes the clients of every protocol, and enforces their quotas.
+//!
+//! Users, rules, the certificate authority and the switches that enable them are part of the metadata image
+//! (`model::controller::security`). This module only reads them; `cluster::security` changes them. Invariant: every
+//! decision follows the current image, so a change takes effect on a node as soon as the node has applied it.
+//!
+//! # Authentication
+//! Each protocol hands its new connections to this module, which runs TLS, checks logins and roles, and writes the
+//! audit log. A login is bound to the user's id, so giving the user a new id ends all of that user's logins. Routes of
+//! the admin port are registered in groups by the role that they require (`node/admin/src/routes.rs`).
+//!
+//! # Authorization
+//! The node that the client is connected to calls `Access::authorize`, and other modules act only on the returned
+//! `Permit` (ADR 021). `rights` lists the rights that a request needs, and `verdict` finds the role, ACL or grant that
+//! decides. A caller caches its permissions until the security settings change. Consumers, waiting fetches and tails
+//! are then authorized again.
+//!
+//! A log needs the same ACL through every protocol (`logs`). A cluster that enabled authorization at storage level 4
+//! still serves a client that lacks this ACL, and only lists the missing right, until the operator makes the cluster
+//! *strict* (ADR 028).
+//!
+//! # Quotas
+//! Quotas are one table in the image (`model::controller::quotas`, ADR 035). Each node has a *meter* for each rate in
+//! use, which outlives connections so that reconnecting does not reset it (`quota`). A connection waits on its
+//! `Throttle` before it reserves memory or takes a message, and is charged for the bytes afterward. Connections that
+//! share a meter take turns. `cluster::connections` enforces `max-connections` and `max-channels`, and the controller's
+//! state machine enforces `max-queues`.
+//!
+//! An AMQP consumer's rate lowers its credit, so messages wait in their queue (`delivery::queue::quota`). While a quota
+//! keeps a connection from being read, its acknowledgements wait in the socket. The node therefore renews the
+//! connection's queue deliveries and its leases on named cursors (`delivery::consumer::lease_renewal`).
 mod audit;
 mod authorize;
 mod caller;

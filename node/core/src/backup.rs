@@ -1,6 +1,17 @@
-//! Backups of a running cluster (ADR 018): a node's part in making one, the copy that drives the nodes, the folder that
-//! holds a backup, and its restore. `flotilla backup` reaches the nodes through their admin ports, and the archiver as
-//! peers; a restore needs no running node.
+//! Backs up a running cluster as of one moment, and restores such a backup (ADR 018).
+//!
+//! The same loop (`attempts`) copies the data for `flotilla backup`, which reaches the nodes over HTTP on their admin
+//! ports, and for the archive, which uses requests between nodes (`peers`).
+//!
+//! 1. Every node pauses applying entries and records each replica's *cut*, which is its log up to that moment
+//!    (`source`). Then all nodes resume. A log is not purged until the copy has dropped its cut.
+//! 2. The destination, called the *sink*, reports how much of each Raft group it already holds, and receives the
+//!    missing frames from one replica (`increment`). New frames are joined to old ones only if the partition's digest
+//!    chain leads from the sink's digest to the replica's.
+//! 3. The sink stores the frames in a directory (`folder`) or in the archive (`archive::writer`).
+//!
+//! A restore needs no running node. It replays the backup into Raft groups with new members (`restore`,
+//! `raft::backup`). Transactions that were open at the moment of the backup are aborted (`transactions`).
 
 mod attempts;
 mod choice;

@@ -1,5 +1,24 @@
-//! The cluster as a whole: membership, commands to the controller, leaderships, moves of replicas, settings, and
-//! reports for operators. Never reads or appends records, and knows neither consumer groups nor queues.
+//! Manages the cluster: membership, metadata, leadership, replica moves, settings and reports for operators. This
+//! module never reads or appends records, and does not depend on consumer groups or queues.
+//!
+//! # Metadata
+//! Every metadata change is a command to `model::controller` (`control`). The client gets its response once the command
+//! is committed, and applied on the node that the client is connected to.
+//!
+//! # Failover
+//! When a node's heartbeats stop, the surviving voters of the groups that it led campaign one after another
+//! (`failover`, ADR 015). After a clean shutdown, each partition's previous leader campaigns first (ADR 013).
+//!
+//! # Replica changes
+//! A partition's leader changes its Raft membership step by step toward the replicas that the metadata image lists
+//! (`replicas`, ADRs 004 and 007). On each node, `actors::root` opens and deletes the local replicas accordingly.
+//! Rebalances and drains are also stored in the image, so a new controller leader resumes them (`operations`, ADR 008).
+//!
+//! # Divergent replicas
+//! Each partition chains a digest over its log, and a replica whose digest differs from its leader's is rebuilt. The
+//! controller and the coordinator shards instead checksum the bytes of their snapshot, on request and, when they are
+//! busy, at fixed log indexes (`raft::digests`). Every node compares these checksums (`digests`). A difference is only
+//! reported, because a checksum cannot tell which replica is right.
 mod auto_create;
 pub mod bootstrap;
 mod channels;

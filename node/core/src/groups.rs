@@ -1,5 +1,16 @@
-//! Consumer groups and transactions: finds the shard that coordinates an id, and its replica if this node leads it.
-//! Reads use the replicated machine after a quorum has confirmed the leader. Other requests go to the shard's actor.
+//! Coordinates Kafka consumer groups and transactions.
+//!
+//! Each group id or transactional id hashes to a *coordinator shard*. A shard is a partition of `__consumer_offsets`
+//! whose Raft group replicates `model::coordinator` instead of records (ADR 009). This module finds the shard of an id,
+//! and its replica if this node is the leader. Reads use the state machine after a quorum has confirmed the leader.
+//! Other requests go to the shard's actor (`coordinator`).
+//!
+//! The state machine decides membership, assignments, fencing and offsets, so after a failover the new leader continues
+//! even in the middle of a rebalance. The actor only proposes commands, runs timers, and holds JoinGroup and SyncGroup
+//! requests until the state machine has their results. When a group mixes classic and KIP-848 members, the coordinator
+//! assigns the partitions for both (`model::coordinator::migration`, ADR 011).
+//!
+//! `transactions` describes the steps of a transaction.
 pub(crate) mod coordinator;
 mod lag;
 mod reset;

@@ -1,6 +1,9 @@
-//! A node without its protocols: the rooms, and their start and stop over three seams. Knows no door (ADR 026).
-//! docs/development.md lists the rooms and what each may import.
-//! Never a static, never a global: many nodes live in one process in the simulation.
+//! The server without its client protocols (ADR 026). Each protocol is a separate crate that calls the modules here
+//! (ADR 017). ARCHITECTURE.md has a map of the modules, and docs/development.md says what each may import.
+//!
+//! The core never writes a replica's log or replicated state itself; it proposes commands through the `raft` crate. It
+//! has no global state, and reaches the network, clocks and disk through the trait objects in `seams`. The simulation
+//! replaces those objects and runs many nodes in one process.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -1,6 +1,17 @@
-//! The accept loop of every client listener: one task per connection, within the node's limits and in its register.
-//! Owns the handling of connections over the limit (`refusals`), the memory budget and the write buffer.
-//! Invariant: after `serve` returns, no connection task is left. Knows no protocol.
+//! Accepts the client connections of every protocol, and runs one task for each. Invariant: after `serve` returns, no
+//! connection task is left.
+//!
+//! # Connections
+//! Each accepted connection enters the node's registry (`cluster::connections`); `refusals` handles connections over
+//! the limit. The socket counts its own bytes, so a protocol adds only the user and the client's name. A connection's
+//! bytes and throttled time also count toward its user's metrics (`cluster::tally`). `write_buffer` holds the output
+//! that is waiting to be sent to a client.
+//!
+//! # Memory and fairness
+//! A connection reserves memory from the node's budget before it reads a request (`budget`). The budget also keeps bulk
+//! writers from delaying small writes (ADR 035). Every replica reports its writes to `raft::fairness`. While some logs
+//! receive small writes and others large ones, a connection with many bytes in flight is read in *turns* of a fixed
+//! size, and pauses after a request that is larger than a turn.
 mod budget;
 mod refusals;
 mod write_buffer;

@@ -1,6 +1,28 @@
-//! The logs of partitions: append, read, search, wait for records, compact, retain.
+//! Appends to, reads, searches, trims and compacts the logs of partitions, independently of any client protocol.
+//!
+//! # Appends and reads
+//! `produce` validates the topic and every record. Batches are stored as the producer sent them, except that a wrong
+//! maximum timestamp is corrected. `append` queues them within a byte budget, and `actors::partition` merges the
+//! waiting batches into one entry. The actor holds batches back while the quorum does not respond. `read` returns
+//! committed batches, and `wake` waits for new ones.
+//!
 //! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
-//! Never names a protocol.
+//!
+//! # Retention
+//! A partition stores a *checkpoint* of its state every `segment.bytes` or `segment.ms`. The leader advances the
+//! replicated log start to a checkpoint (`retention`), whereas DeleteRecords can move it to any offset. Each replica
+//! then atomically purges its log up to the newest checkpoint at or below the log start. That checkpoint serves as the
+//! Raft snapshot: a replica that needs purged entries installs it, and receives the rest as ordinary appends.
+//!
+//! # Compaction
+//! The leader finds the newest record of each key up to a checkpoint, and appends these records again as `Relocate`
+//! entries that keep their offsets (`compact`). The old entries are then purged as for retention. A pass can safely
+//! stop at any point. A replica that starts from a checkpoint waits for the relocations that follow the checkpoint.
+//!
+//! # Transactions
+//! The *last stable offset* is the first offset of the partition's oldest open transaction. A `read_committed` fetch
+//! stops there and omits aborted batches (`selection`). Retention and compaction never pass that offset, and compaction
+//! drops aborted records and transaction markers (`compact::selection`).
 mod admission;
 mod append;
 mod browse;

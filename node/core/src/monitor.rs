@@ -1,5 +1,14 @@
-//! What operators watch: consumers, the history of rates and backlogs, and findings about what is wrong now.
-//! Works from any node and only reads: it never moves a cursor and never wakes a partition.
+//! Reports the cluster's health, its consumers, and the history of rates and backlogs to operators. This module works
+//! on any node and only reads: it never moves a cursor or wakes an idle partition.
+//!
+//! `health` is the only place that evaluates the cluster's health. It returns *findings*, each with a severity and a
+//! message (`finding`), which the command line, the console and the metrics only display. Whether this particular node
+//! can serve clients is decided by `cluster::readiness`.
+//!
+//! `consumer` converts consumer groups, queues and named cursors into rows of one type. The list of consumers, their
+//! findings, the charts and the lag alert all derive from these rows. `jetstream` arranges the same reports by stream
+//! for the NATS endpoint `/jsz`. `transactions` combines the reports of partitions and coordinators to identify the
+//! open transaction that blocks consumers.
 
 mod archive;
 mod bounds;

@@ -1,6 +1,21 @@
-//! Communication between nodes: one listener, up to five outgoing connections (lanes) per node, heartbeats, and
-//! bootstrap requests, which found or join a cluster, each on its own connection. Owns the connections and the
-//! directory of members. Implements `raft::Transport`; never decodes or retries its messages.
+//! Transports messages between nodes. A node has one listener and up to five outgoing connections, called *lanes*, to
+//! each other node. Each request to bootstrap or join a cluster uses a separate connection. This module implements
+//! `raft::Transport`, and never decodes or retries Raft's messages.
+//!
+//! # Handshake
+//! Two nodes negotiate a *peer format*, the version of their protocol (ADR 016). They encrypt the connection without
+//! certificates, and bind the encryption to the cluster's secret (`hello`, ADR 020). A node rejects a peer whose data
+//! directory is an old copy, however much that copy has written since (`directory`, ADR 005). A majority that was
+//! started from old copies therefore cannot overwrite this node's data.
+//!
+//! # Heartbeats
+//! A heartbeat says which process is running, which groups it leads, and how far its disk is synced (`heartbeat`). It
+//! also lists the nodes that its sender hears, which distinguishes a broken link from a dead node (`router::links`).
+//!
+//! # Time
+//! Heartbeats carry each node's clock, so that a majority can outvote a wrong clock (`clock`). Until a node has heard
+//! from a majority, it may know the time only as a range. It then uses the latest possible time for timestamps and the
+//! earliest for expiry, so that nothing expires early.
 pub mod clock;
 pub mod connector;
 pub mod directory;

@@ -1,5 +1,22 @@
-//! Queues and streams as the doors name them: the topology, its policies, routing and publishing. A queue is a topic of
-//! one partition. The room `delivery` appends and delivers its messages, and a handle on this room is one on that too.
+//! Declares queues, streams, exchanges and policies, and routes published messages, for every protocol. A queue is a
+//! topic with one partition. The `delivery` module appends and delivers its messages.
+//!
+//! # Topology and routing
+//! Exchanges, queues and bindings are part of the metadata image (`model::controller::topology`), so every node routes
+//! messages locally (`publication`). Because its image may be stale, a node checks with the controller before it
+//! reports a message as unroutable. One controller command creates both a queue and its topic.
+//!
+//! Declaring an existing queue can race with the deletion of that queue as unused (ADR 037). Either the queue's leader
+//! renews the queue, or the declaration waits for the deletion and creates a new queue (`topology`).
+//!
+//! # Disk space
+//! Retention never passes a message that the queue's cursor needs, whereas DeleteRecords settles the messages that it
+//! deletes. So that one old message cannot pin the whole log, `log::compact` relocates the needed messages once that
+//! frees half of the bytes. A node that is low on disk space asks the leaders of its queues to delete their oldest
+//! settled messages early (`history`).
+//!
+//! # Inspection
+//! `entries` shows operators a Redis stream, a JetStream stream or a bucket as the clients of that protocol see it.
 mod dead_letters;
 mod deletion;
 mod engine;

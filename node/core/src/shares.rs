@@ -1,6 +1,29 @@
-//! Share groups (KIP-932): joins a group's coordinator to the named cursors that hold its progress, one for each
-//! partition. Delivers nothing by itself, and stores nothing.
-//! Invariant: a group records a topic before it opens a cursor there, so a cursor that its group disowns may be closed.
+//! Serves Kafka share groups (KIP-932, ADR 033). This module stores and delivers nothing itself, but connects the three
+//! places that hold a share group's state:
+//!
+//! - In each partition, the group's progress is a named cursor with leases (`model::stream::share`).
+//! - The coordinator shard holds the members, as for a KIP-848 group, and the group's topics and *creation index*
+//!   (`model::coordinator::share`). The cursors carry that index, which distinguishes them from the cursors of an
+//!   earlier group with the same name.
+//! - The Kafka crate holds each session's epoch and partitions (`node/kafka/src/share_sessions.rs`).
+//!
+//! # A ShareFetch
+//! 1. On a session's first fetch, the coordinator records the topic. The partition's leader then opens the cursor, or
+//!    replaces the cursor of an earlier group (`opening`). Later fetches do not contact the coordinator. Each session
+//!    is a separate consumer of the cursor (`session`).
+//! 2. The leader acknowledges and acquires records in one entry (`fetch`, `delivery::share_group`), using the same
+//!    proposer and wait queue as for other named cursors. It returns the batches as they are stored in the log.
+//! 3. A delivery counts once the response is written to the socket. When a session ends, its records are released. If
+//!    the node ended the session, those deliveries do not count.
+//!
+//! # Failover and maintenance
+//! Before a new leader proposes anything else, it *recalls* the records that earlier consumers hold: it releases them
+//! without counting a delivery. `sweep` copies changed configs into idle cursors, closes cursors that no longer belong
+//! to their group, and finishes interrupted deletions. To report a group's lag, the coordinator queries the leaders of
+//! the partitions (`groups::share_lag`).
+//!
+//! Invariant: a group records a topic before it opens a cursor there, so a cursor that the group does not know can
+//! safely be closed.
 mod deletion;
 mod fetch;
 mod offsets;

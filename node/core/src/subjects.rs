@@ -1,6 +1,22 @@
-//! Publish and subscribe by subject, across nodes, and the streams that listen to subjects (ADR 024). Owns this node's
-//! table of interests and its links to the others. A message for a subscriber is in memory only, and arrives at most
-//! once, in its publisher's order. Never waits for a subscriber. Redis' channels travel on the same links.
+//! Publish and subscribe across nodes for NATS subjects and Redis channels, and JetStream streams (ADR 024).
+//!
+//! # Subscriptions
+//! An *interest* says that a node has subscribers for a subject. Each node keeps the interests of all nodes (`table`),
+//! and sends a message once to each interested node (`links`). Subscriptions and their messages exist only in memory. A
+//! message arrives at most once and in its publisher's order, and this module never waits for a subscriber.
+//!
+//! Redis channels use the same links and limits, with a separate table (`channels`, ADR 031). Their messages are pushed
+//! into the subscriber's write buffer, which holds them back while a reply is being written.
+//!
+//! # JetStream
+//! A JetStream stream is a stream whose subjects are bindings of the exchange `amq.nats`
+//! (`model::controller::topology::subjects`). The partition's state machine enforces the stream's limits and checks the
+//! publisher's expectations (`model::stream::retention`). A message's TTL is a deadline (`model::stream::deadlines`).
+//!
+//! A JetStream consumer is a named cursor with leases. For a push consumer, the leader only announces the consumer with
+//! an *offer* in the interest table. The subscriber's node then takes the messages as it does for a pull
+//! (`node/nats/src/source.rs`). A consumer that acknowledges nothing, such as a key-value watcher, is a reader instead
+//! (`delivery::reader`, ADR 029). Searches, filters and counts by subject use `delivery::subject_index`.
 mod advisories;
 mod channel_table;
 mod channels;

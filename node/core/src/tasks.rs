@@ -1,6 +1,10 @@
-//! Watches the background tasks of a node. Each task has a name, and declares what its end means.
-//! Owns the node's first failure, which ends the node and withdraws its readiness.
-//! Never spawns or aborts: the owner of a task does, and an aborted task is no failure.
+//! Watches the background tasks of a node. Each task has a name, and declares whether it is expected to end.
+//!
+//! When a task panics, or ends although it should run forever, the node stops being ready and exits with an error that
+//! names the first failed task. The same applies to the storage threads. A task that belongs to one partition, to its
+//! Raft group (`raft::tasks`) or to a queue's leader is restarted instead.
+//!
+//! This module never spawns or aborts a task. The task's owner does, and an aborted task does not count as a failure.
 #[cfg(test)]
 pub(crate) mod drill;
 

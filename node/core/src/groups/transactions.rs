@@ -1,6 +1,23 @@
-//! Kafka's transactions (ADR 032): the entries for producers, and the answers to other nodes. The coordinator of an id
-//! is the shard that its name hashes to, as for a group. That shard's actor does what follows a decision.
-//! Invariant: a request whose outcome is unknown gets an error that makes its client ask again.
+//! Serves the transaction requests of Kafka producers and of other nodes (ADR 032).
+//!
+//! The coordinator of a transactional id is the shard that the id hashes to (`model::coordinator::transaction`). A
+//! transaction's *participants* are the partitions that it writes to and the shards that hold its pending offsets. Each
+//! step carries the transaction's *number*, which is the index of the entry that opened the transaction, so a late or
+//! repeated step changes nothing.
+//!
+//! 1. A participant accepts the transaction's first write only after checking with the coordinator (`verify`). A
+//!    partition tracks its open and aborted transactions in `model::partition::transactions`.
+//! 2. The client's commit or abort is one entry of the shard. The client gets its response once that entry is applied.
+//! 3. The shard's leader sends a *marker* with the outcome to each participant, and retries until the marker is applied
+//!    (`groups::coordinator::markers`). The next request for the same transactional id waits until then.
+//! 4. If a transaction stays open, the participant asks the coordinator about it, and aborts it if the coordinator does
+//!    not know it (`old_rows`).
+//!
+//! A producer that uses the older transaction protocol may reuse sequence numbers after an abort. The partition's
+//! leader therefore compares an apparent duplicate with the original in the log before acknowledging it (`abandoned`).
+//! A stream that has its own topic rejects transactions.
+//!
+//! Invariant: a request whose outcome is unknown gets an error that makes the client retry.
 mod abandoned;
 mod abort;
 mod markers;
