@@ -1,35 +1,38 @@
-//! What a share group's consumer gets: batches as the log has them, and the ranges of offsets that it holds in them.
-//! Never copies or decodes a batch, unless little of it is acquired.
+//! The result of a ShareFetch in one partition: record batches as stored in the log, and the offset ranges that the
+//! consumer has acquired in them. A batch is copied or decoded only if a small part of it is acquired.
 use bytes::Bytes;
 use model::stream::LeasedRange;
 use wire::kafka::batch::{Batch, Record};
 
 use crate::log::StoredBatch;
 
-/// A batch is cut if at most 1/`CUT_PART` of its records are acquired. Otherwise sending it is cheaper.
+/// A batch is rewritten without its unacquired records if at most 1/`CUT_PART` of its offsets are acquired. Otherwise,
+/// sending the whole batch is cheaper.
 const CUT_PART: usize = 4;
-/// A batch that decompresses to more than so many times its size is sent whole, which bounds the work of a request.
+/// A batch that grows by more than this factor when decompressed is sent whole, which limits the work per request.
 const GROWTH_MAX: usize = 32;
 
+/// The records that a ShareFetch has locked for its consumer in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acquired {
-    /// Ascending, as a read of the log returns them. They may also hold records that are not acquired.
+    /// The record batches in offset order. They may also contain records that the consumer has not acquired.
     pub batches: Vec<StoredBatch>,
-    /// Ascending. Each offset has a record.
+    /// The acquired ranges in offset order. Every offset in them has a record.
     pub ranges: Vec<AcquiredRange>,
 }
 
+/// Consecutive acquired offsets with the same delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquiredRange {
-    /// Both ends are included.
+    /// The first offset of the inclusive range `first..=last`.
     pub first: i64,
     pub last: i64,
-    /// Which delivery of its records this is, from 1 on.
+    /// The delivery count of the records, which is 1 on their first delivery.
     pub deliveries: u64,
 }
 
 impl Acquired {
-    /// Joins the ascending ranges that follow each other and have the same count of deliveries.
+    /// Builds the result from ascending leased ranges, merging adjacent ranges with the same delivery count.
     pub(crate) fn of(batches: Vec<StoredBatch>, leased: impl Iterator<Item = LeasedRange>) -> Self {
         let mut ranges: Vec<AcquiredRange> = Vec::new();
         for LeasedRange { from, to, deliveries, .. } in leased {
@@ -46,7 +49,7 @@ impl Acquired {
         count_within(&self.ranges, 0, i64::MAX)
     }
 
-    /// Drops the batches of which nothing is acquired, and cuts those of which little is.
+    /// Drops the batches without acquired records, and reduces mostly unacquired batches to their acquired records.
     pub(crate) fn cut(mut self) -> Self {
         self.batches.retain_mut(|stored| {
             let count = count_within(&self.ranges, stored.base_offset, stored.next_offset);
@@ -63,13 +66,14 @@ impl Acquired {
     }
 }
 
+/// Encodes the batch again with only the records in `ranges`. `None` means that the caller must send the original.
 fn thinned(stored: &StoredBatch, ranges: &[AcquiredRange]) -> Option<Bytes> {
     let batch = Batch::take(&mut stored.bytes.clone()).ok()?;
     let is_acquired = |record: &Record| count_within(ranges, record.offset, record.offset + 1) > 0;
     batch.thin(stored.base_offset, stored.leader_epoch, GROWTH_MAX * stored.bytes.len(), is_acquired).ok()?
 }
 
-/// How many offsets of `from..to` lie in the ranges.
+/// Counts the offsets of `from..to` that lie in the ascending `ranges`.
 fn count_within(ranges: &[AcquiredRange], from: i64, to: i64) -> usize {
     let reaching = ranges[ranges.partition_point(|range| range.last < from)..].iter();
     let within = reaching.take_while(|range| range.first < to);
@@ -86,7 +90,7 @@ pub(crate) mod tests {
     use crate::log::placed;
     use crate::message::view;
 
-    /// A batch of ten offsets, with the records that compaction has left.
+    /// Builds a compacted batch that spans ten offsets and keeps the records for which `is_left` is true.
     pub(crate) fn batch(base_offset: i64, codec: Compression, is_left: fn(i64) -> bool) -> StoredBatch {
         let mut builder = BatchBuilder::new(codec);
         for _ in 0..10 {

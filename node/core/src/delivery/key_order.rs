@@ -1,5 +1,16 @@
-//! The look-ahead of order by key, for queues and named cursors alike: reads records, and hashes their keys for a
-//! window. Bounded: the windows of a node share `KEY_WINDOWS_MAX` and `KEY_EXEMPT_MAX`; each reads a page at a time.
+//! Ordering by key, for queues and named cursors: messages with the same key are delivered one at a time, in log order,
+//! while messages with different keys are delivered in parallel.
+//!
+//! The leader reads ahead, hashes the key of each unsettled message into a *window* (`model/cursor/ackset/keys`), and
+//! delivers only the first message of each key. A message that may be delivered is *free*. A window is *full* when it
+//! cannot grow, most of its messages are blocked, and more wait beyond it. Its *hot keys* have the most messages.
+//!
+//! `windows.rs` holds the windows of named cursors, and `queue/leader/look_ahead.rs` drives a queue's window. Both
+//! reserve capacity in `budget.rs`, where a node's windows share `KEY_WINDOWS_MAX` and `KEY_EXEMPT_MAX`, and then read
+//! keys through this file, one page at a time.
+//!
+//! Windows are not replicated. After a failover, the new leader reads the keys again, starting with the messages that
+//! consumers hold.
 pub(crate) mod budget;
 pub(crate) mod windows;
 
@@ -21,12 +32,13 @@ use crate::message::{REDIS_VALUE, ROUTING_KEY, view};
 use crate::rpc::tools::HotKey;
 
 impl ServedLog {
-    /// The share of a named cursor's window, or without `cursor` of the queue's.
+    /// Creates the budget for the key window of a named cursor, or of the queue itself if `cursor` is `None`.
     pub(crate) fn window_budget(&self, cursor: Option<CursorRef>) -> WindowBudget {
         self.context.key_budget().for_window(self.full_windows.clone(), cursor)
     }
 
-    /// Reads the keys of the first wanted records. A record that is gone or unreadable has no key.
+    /// Reads and hashes the keys of the wanted records. Stops early at the read or decompression limit; `Read::upto`
+    /// says where. A removed or unreadable record counts as having no key.
     pub(crate) async fn read_keys(&self, visible: Visibility, by: &OrderedBy, wanted: Wanted) -> Result<Read, Error> {
         let found = self.context.records().records_among(visible, &self.local, &wanted.offsets, PAGE_BYTES).await?;
         let mut unpacker = Unpacker::default();
@@ -45,7 +57,8 @@ impl ServedLog {
         Ok(Read { keys, upto: wanted.upto })
     }
 
-    /// Reads the names of the lines' keys. A key whose record cannot be read is left out.
+    /// Reads the text of each hot key from the log for operators, because a window stores only hashes. Omits a key
+    /// whose record cannot be read.
     pub(crate) async fn hot_keys(&self, by: &OrderedBy, lines: &[HotLine]) -> Vec<HotKey> {
         let mut keys = Vec::new();
         for line in lines {
@@ -58,6 +71,7 @@ impl ServedLog {
     }
 }
 
+/// Extracts the record's ordering key, or returns `None` if the record has none.
 fn key_of(record: Record, by: &OrderedBy, queue: &Queue) -> Option<Bytes> {
     let header = |name: &[u8]| record.headers.clone().find(|header| header.key == name)?.value;
     match by {
@@ -66,13 +80,14 @@ fn key_of(record: Record, by: &OrderedBy, queue: &Queue) -> Option<Bytes> {
         OrderedBy::Key => record.key,
         OrderedBy::RoutingKey => header(ROUTING_KEY),
         OrderedBy::Header(name) => match header(name.as_bytes()) {
+            // One field of a Redis stream entry may be stored as the record's value. `REDIS_VALUE` names that field.
             None if header(REDIS_VALUE)? == name.as_bytes() => record.value,
             key => key,
         },
     }
 }
 
-/// A collision only makes two keys wait for each other.
+/// Hashes an ordering key. A collision is safe: it only makes the messages of two keys wait for each other.
 fn hash(key: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(key);

@@ -1,4 +1,7 @@
-//! The calls that wait for a turn of their log's loop. Bounded by `WAITING_MAX`; beyond that a gateway asks again.
+//! The queue of requests that wait for a log's proposer (`proposer.rs`).
+//!
+//! The queue holds at most `WAITING_MAX` proposals. A proposal that does not fit, or is dropped without a response,
+//! fails with `CallError::Retry`, which tells the gateway to send the request again.
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,63 +13,74 @@ use crate::delivery::{Acquired, ByteLimit, Page, TakeRequest};
 use crate::rpc::streams::{CallError, WaiterId};
 
 const WAITING_MAX: usize = 4_096;
-/// The calls of one entry. Each names a page of messages at most, so the entry stays within its limit.
+/// The maximum number of proposals in one Raft entry. Each names at most a page of messages, so the entry stays within
+/// its size limit.
 pub(crate) const BATCH_MAX: usize = 512;
-/// The ranges of the waiting acknowledgements of share groups, beyond which only small ones are let in. A byte of a
-/// request can become a range of 20 bytes in the entry, and an entry that fails costs all members their messages.
+/// The limit on offset ranges in all queued share group acknowledgements, beyond which only small acknowledgements are
+/// admitted. One byte of a request can become a 20-byte range in the Raft entry, and if the entry fails, all members
+/// lose their locks.
 const RANGES_MAX: usize = 1 << 18;
+/// An acknowledgement with at most this many ranges is exempt from `RANGES_MAX`, so large ones cannot starve it.
 const SMALL_RANGES_MAX: usize = RANGES_MAX / BATCH_MAX;
 
 pub(crate) type Result<T> = std::result::Result<T, CallError>;
 type Responder<T> = oneshot::Sender<Result<T>>;
 
+/// A request for messages of a named cursor (XREADGROUP, JetStream pull or ShareFetch) that waits to be planned.
 pub(crate) struct QueuedTake {
     pub(crate) take: TakeRequest,
     pub(crate) fit: Option<ByteLimit>,
+    /// Identifies the take across retries, and when its unsent messages are released.
     pub(crate) token: u64,
+    /// The consumer's identity in the cursor's wait queue, if the consumer is prepared to wait.
     pub(crate) waiter_id: Option<WaiterId>,
-    /// The most messages that the take gets.
+    /// The maximum number of messages for this take. Starts at the requested count; the wait queue may lower it.
     pub(crate) allotment: usize,
-    /// The take wants more than its share, but the other messages are dealt to other consumers.
+    /// Whether the take wants more than its allotment, but the remaining messages are allotted to other consumers.
     pub(crate) is_capped: bool,
-    /// Otherwise a share group's take goes on to the end of its last batch.
+    /// Whether the allotment is a strict limit. If not, a share group's take extends to the end of its last batch.
     pub(crate) is_exact: bool,
     pub(crate) responder: Responder<TakeResult>,
 }
 
 pub(crate) struct TakeResult {
     pub(crate) page: Page,
-    /// What a share group gets instead of the page's entries.
+    /// The records for a share group, which receives stored batches instead of the entries of `page`.
     pub(crate) acquired: Acquired,
 }
 
 pub(crate) enum Proposal {
+    /// A command that needs no planning.
     Run(Command, Responder<Reply>),
+    /// A request for messages, which the proposer must choose before it can build the command.
     Take(CursorRef, QueuedTake),
+    /// Changes to a cursor's rules, as pairs of name and value.
     Configure(CursorRef, Vec<(String, String)>, Responder<Reply>),
+    /// Writes nothing, and completes when the proposer reaches it.
     Barrier(Responder<()>),
 }
 
 #[derive(Default)]
 pub(crate) struct ProposalQueue {
     proposals: Mutex<VecDeque<Proposal>>,
-    /// The loop has ended. Read and written under the lock of `proposals`.
-    is_over: AtomicBool,
+    /// Whether the proposer has stopped. Read and written only under the lock of `proposals`.
+    is_closed: AtomicBool,
     has_proposals: Notify,
 }
 
 impl ProposalQueue {
-    /// Returns the command's reply after its commit.
+    /// Queues the command, and returns the state machine's reply once the command is committed.
     pub(crate) async fn run(&self, command: Command) -> Result<Reply> {
         self.queue(command).await
     }
 
-    /// As [`Self::run`], but queues the command before it returns. Dropping the future takes nothing back.
+    /// Like `run`, but queues the command immediately instead of on the first poll. Dropping the future does not cancel
+    /// the command.
     pub(crate) fn queue(&self, command: Command) -> impl Future<Output = Result<Reply>> + use<> {
-        answer_of(self.push(|responder| Proposal::Run(command, responder)))
+        await_response(self.push(|responder| Proposal::Run(command, responder)))
     }
 
-    /// Whether an acknowledgement of so many ranges may be queued.
+    /// Whether a share group acknowledgement with this many offset ranges may be queued.
     pub(crate) fn has_room_for(&self, ranges: usize) -> bool {
         let ranges_of = |proposal: &Proposal| match proposal {
             Proposal::Run(Command::Change(_, Change::Acknowledge(acknowledge)), _) => acknowledge.ranges.len(),
@@ -75,11 +89,14 @@ impl ProposalQueue {
         ranges <= SMALL_RANGES_MAX || self.proposals.lock().iter().map(ranges_of).sum::<usize>() + ranges <= RANGES_MAX
     }
 
-    /// Returns once the loop has begun a turn, and so has done what must come first in its term.
+    /// Waits until the proposer starts a batch, which implies that it has done the first work of its term, such as
+    /// recalling share group messages. Earlier proposals may still be uncommitted.
     pub(crate) async fn barrier(&self) -> Result<()> {
-        answer_of(self.push(Proposal::Barrier)).await
+        await_response(self.push(Proposal::Barrier)).await
     }
 
+    /// Queues a request for a cursor's messages, and returns them once their delivery is committed. `QueuedTake`
+    /// describes the parameters.
     pub(crate) async fn take(
         &self,
         which: CursorRef,
@@ -92,27 +109,30 @@ impl ProposalQueue {
         let allotment = take.count.max(1);
         let queued =
             |responder| QueuedTake { take, fit, token, waiter_id, allotment, is_capped: false, is_exact, responder };
-        answer_of(self.push(|responder| Proposal::Take(which, queued(responder)))).await
+        await_response(self.push(|responder| Proposal::Take(which, queued(responder)))).await
     }
 
-    /// Sets rules by name. The command holds all rules, so only the loop can make it without undoing another one.
+    /// Changes individual rules of a cursor, given as pairs of name and value. The command replaces all rules, so only
+    /// the proposer can build it without undoing a concurrent change.
     pub(crate) async fn configure(&self, which: CursorRef, changes: Vec<(String, String)>) -> Result<Reply> {
-        answer_of(self.push(|responder| Proposal::Configure(which, changes, responder))).await
+        await_response(self.push(|responder| Proposal::Configure(which, changes, responder))).await
     }
 
     fn push<T>(&self, proposal: impl FnOnce(Responder<T>) -> Proposal) -> oneshot::Receiver<Result<T>> {
-        let (responder, answer) = oneshot::channel();
+        let (responder, response) = oneshot::channel();
         {
             let mut proposals = self.proposals.lock();
-            if proposals.len() >= WAITING_MAX || self.is_over.load(Ordering::Relaxed) {
-                return answer;
+            if proposals.len() >= WAITING_MAX || self.is_closed.load(Ordering::Relaxed) {
+                // Returning drops the responder, which the caller sees as `Retry`.
+                return response;
             }
             proposals.push_back(proposal(responder));
         }
         self.has_proposals.notify_one();
-        answer
+        response
     }
 
+    /// Waits for a proposal, then removes and returns up to `BATCH_MAX` in arrival order. Cancel safe.
     pub(crate) async fn next_batch(&self) -> Vec<Proposal> {
         loop {
             let some: Vec<Proposal> = {
@@ -127,16 +147,16 @@ impl ProposalQueue {
         }
     }
 
-    /// Makes the waiting and all later callers ask again.
+    /// Fails all queued and future proposals with `CallError::Retry`.
     pub(crate) fn close(&self) {
         let mut proposals = self.proposals.lock();
-        self.is_over.store(true, Ordering::Relaxed);
+        self.is_closed.store(true, Ordering::Relaxed);
         proposals.clear();
     }
 }
 
-async fn answer_of<T>(answer: oneshot::Receiver<Result<T>>) -> Result<T> {
-    answer.await.unwrap_or(Err(CallError::Retry))
+async fn await_response<T>(response: oneshot::Receiver<Result<T>>) -> Result<T> {
+    response.await.unwrap_or(Err(CallError::Retry))
 }
 
 #[cfg(test)]

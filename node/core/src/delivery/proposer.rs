@@ -1,5 +1,18 @@
-//! The loop that changes a log's stream and named cursors. Each turn plans the waiting takes, and proposes them with
-//! the waiting commands as one entry. Invariant: one entry is in flight at a time, so each plan sees all earlier ones.
+//! The proposer: one loop per log that proposes the commands for the log's stream and named cursors.
+//!
+//! A *take* is a request for new messages of a named cursor. The leader must *plan* a take, that is, choose its
+//! messages, before proposing it, and two plans must not choose the same message. Invariant: the proposer has one Raft
+//! entry in flight at a time, so each plan sees the effects of all earlier entries.
+//!
+//! Requests wait in `proposals.rs`. The proposer removes a batch of them, plans the takes in `consumer/leader/plan.rs`
+//! or `share_group/leader/plan.rs`, and proposes one entry: leading acknowledgements, then takes, then claims and all
+//! other commands. Callers get their responses after the commit. Reads and waits bypass the proposer, and a take that
+//! finds nothing to deliver or skip writes nothing, so the Raft group of a log that is only polled can sleep.
+//!
+//! On failover, unfinished proposals fail with `CallError::Retry`. The gateway retries with the same token, by which
+//! the state machine recognizes a repeat. Before its first batch, a new leader *recalls* (releases without counting a
+//! delivery) the messages that share consumers hold, and extends the leases that are about to end and count against a
+//! delivery limit. The recall also follows a loss of quorum or a failed entry, and the extension follows a slow batch.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +34,11 @@ use crate::config::log_targets;
 use crate::peer::clock::TimeOfDay;
 use crate::rpc::streams::CallError;
 
-/// After a turn of this length, a lease may end before its message has left the gateway.
+/// A batch that takes at least this long counts as a stall: a lease may end before its message has left the gateway.
 const STALL_MIN: Duration = Duration::from_millis(200);
-/// A gateway whose answer is lost asks again within this time.
+/// The longest lease extension after a stall or an election. A gateway whose response is lost retries within this time.
 const STALL_MAX: Duration = Duration::from_secs(5);
-/// How often a turn that waits for the leader's lease looks at it.
+/// How often the proposer checks the Raft leader lease while waiting for a quorum to renew it.
 const LEASE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The loop that proposes all commands for the stream and the named cursors of one log.
@@ -45,7 +58,8 @@ impl Proposer {
         Self { log, consumers, share_groups, windows: Windows::default() }
     }
 
-    /// Never returns. A job that is dropped tells its caller to ask again.
+    /// Proposes batches until the task is canceled. A batch that cannot be proposed is dropped, which fails its
+    /// requests with `CallError::Retry`.
     pub(crate) async fn run(mut self) {
         let log = self.log.clone();
         let raft = log.local.raft();
@@ -54,8 +68,9 @@ impl Proposer {
         let mut stall = Duration::ZERO;
         let mut has_recalled = false;
         loop {
-            // A leader without a quorum refuses acknowledgements before they become jobs, so the loop must see that
-            // break by itself, also within one term.
+            // A leader without a quorum rejects acknowledgements before they reach the proposal queue. While share
+            // consumers hold messages, the loop must therefore watch the Raft status to notice a loss of quorum, even
+            // within one term.
             let has_holders = has_recalled && self.log.machine(recalls).is_ok_and(|commands| !commands.is_empty());
             let proposals = tokio::select! {
                 biased;
@@ -63,7 +78,8 @@ impl Proposer {
                 Ok(()) = status.changed(), if has_holders || !self.windows.is_empty() => Vec::new(),
                 () = sleep(WINDOW_IDLE_TIMEOUT), if !self.windows.is_empty() => Vec::new(),
             };
-            // After a short silence of the quorum, a refused entry would cost all holders their messages.
+            // Raft rejects proposals after a short silence of the quorum. Wait for the leader lease to return, because
+            // a rejected entry would make all share consumers lose their locks.
             while has_holders && raft.knows_end() && raft.can_propose() && !raft.has_lease() {
                 sleep(LEASE_INTERVAL).await;
             }
@@ -74,16 +90,19 @@ impl Proposer {
                 self.windows.clear();
                 has_recalled = false;
             }
+            // An election may have delayed deliveries for an unknown time, so treat it as the longest stall.
             if before != term {
                 stall = STALL_MAX;
             }
             if leads && !has_recalled {
                 has_recalled = Box::pin(self.recall()).await;
             }
-            // An entry may outlast a break, in which locks run out by no fault of their holders.
+            // The leader can lose its quorum while an entry commits. Consumers cannot acknowledge during that time, so
+            // locks that expire then must not count as failed deliveries. Such a break forces another recall.
             let breaks = status.borrow().breaks;
             let is_unbroken = || status.borrow().breaks == breaks;
-            // A failure drops the jobs, and their consumers give their messages up.
+            // If the extension fails, the proposals are dropped. Share consumers give up their messages on that error,
+            // so another recall must follow.
             if has_recalled && stall >= STALL_MIN {
                 has_recalled = Box::pin(self.prolong(stall)).await && is_unbroken();
             }
@@ -96,17 +115,20 @@ impl Proposer {
         }
     }
 
-    /// The consumers of share groups do not outlive a leader. Returns whether the recall is committed, or not needed.
+    /// Releases all messages that share consumers hold, because their locks do not survive a break in leadership.
+    /// Returns true if the recall is committed or was not needed.
     async fn recall(&self) -> bool {
         let Ok(commands) = self.log.machine(recalls) else { return false };
         commands.is_empty() || self.propose(commands).await.is_some()
     }
 
-    /// A lease runs from the proposal of its take. So after a stall the gateways get time to send the messages or give
-    /// them back, before those count as failed. Returns whether that is committed.
+    /// Extends the leases that are about to end after a stall. A lease starts when its take is proposed, so gateways
+    /// need extra time to send or release the messages before the deliveries count as failed. Returns true if the
+    /// extension is committed or was not needed.
     async fn prolong(&self, stall: Duration) -> bool {
         let now_ms = self.log.wall_ms();
-        // This commit and the waiting turn may be as slow again, and only the turn after them carries a give-back.
+        // Allow for three equally slow commits: this extension, the waiting batch, and the batch after that, which is
+        // the first that can carry a gateway's release.
         let delay_ms = (stall * 3).min(STALL_MAX).as_millis() as i64;
         let commands = self.log.machine(|machine| prolongations(machine, now_ms, delay_ms));
         let Ok(mut commands) = commands else { return false };
@@ -114,28 +136,32 @@ impl Proposer {
         commands.is_empty() || self.propose(commands).await.is_some()
     }
 
-    /// Returns false if a recall must follow: consumers give up their messages after an entry that may not be
-    /// committed, and the cursors of a copy have consumers that never were here.
+    /// Plans the takes, commits the batch as one Raft entry, and responds to the callers.
+    ///
+    /// Returns false if share group messages must be recalled next. Either the entry's outcome is unknown, which makes
+    /// consumers give up their messages, or the entry completed a restore, whose cursors name consumers that were never
+    /// connected to this log.
     async fn propose_batch(&mut self, proposals: Vec<Proposal>) -> bool {
         let mut takes: BTreeMap<CursorRef, Vec<QueuedTake>> = BTreeMap::new();
         let mut others = Vec::new();
         let mut responders = Vec::new();
         for proposal in proposals {
             match proposal {
-                // Nobody would get the messages.
+                // The caller has gone away, so no client would receive the messages.
                 Proposal::Take(_, queued) if queued.responder.is_closed() => {}
                 Proposal::Take(which, queued) => {
-                    // The gateway waits only for its last attempt, so no earlier one may get the messages.
+                    // Retries share a token. The gateway waits only for its latest attempt, so an earlier attempt must
+                    // not receive the messages.
                     let of_cursor = takes.entry(which).or_default();
                     of_cursor.retain(|earlier| earlier.token != queued.token);
                     of_cursor.push(queued);
                 }
                 Proposal::Run(command, responder) => {
-                    // The locks that a share group's consumer frees are for the takes of the same entry.
+                    // Move a share group's acknowledgement ahead, so that takes in this entry can use the freed locks.
                     let overtakes = matches!(command, Command::Change(_, Change::Acknowledge(_)));
-                    let place = if overtakes { leading_accepts(&others) } else { others.len() };
-                    others.insert(place, command);
-                    responders.insert(place, responder);
+                    let index = if overtakes { leading_accepts(&others) } else { others.len() };
+                    others.insert(index, command);
+                    responders.insert(index, responder);
                 }
                 Proposal::Configure(which, changes, responder) => {
                     let Ok(stored) = self.log.with_cursor(which, |cursor, _| cursor.rules().clone()) else { continue };
@@ -146,7 +172,8 @@ impl Proposer {
             }
         }
 
-        // Only acknowledgements come before the takes: they make room, and any other command may spoil a plan.
+        // Only acknowledgements precede the takes in the entry. They make room under the limit on pending messages,
+        // whereas any other command could invalidate a plan.
         let accepts = leading_accepts(&others);
         let later = others.split_off(accepts);
         let mut planned: Vec<PlannedTake> = Vec::new();
@@ -175,6 +202,7 @@ impl Proposer {
             self.log.needs_maintenance.notify_one();
         }
 
+        // Replies are in command order. Without the replies to the takes, the rest line up with `responders`.
         let taken: Vec<_> = replies.drain(accepts..accepts + planned.len()).collect();
         for (responder, reply) in responders.into_iter().zip(replies) {
             let _gone = responder.send(reply.map_err(CallError::Refused));
@@ -185,7 +213,8 @@ impl Proposer {
         !loads
     }
 
-    /// `None` if the commands may not be committed.
+    /// Commits the commands as one Raft entry, and returns one reply per command. Returns `None` on failure, in which
+    /// case the entry may or may not be committed.
     async fn propose(&self, mut commands: Vec<Command>) -> Option<Vec<Result<Reply, StreamRefusal>>> {
         if self.log.context.image.borrow().require(Level::V5).is_ok() {
             commands = commands.into_iter().map(Command::into_ranged).collect();
@@ -206,12 +235,13 @@ impl Proposer {
     }
 }
 
-/// How many of the first commands are acknowledgements that spoil no plan.
+/// Counts the acknowledgements at the start of `commands` that can precede the takes without invalidating their plans.
 fn leading_accepts(commands: &[Command]) -> usize {
     let accepts = |change: &Change| change.only_accepts() || matches!(change, Change::Acknowledge(_));
     commands.iter().take_while(|command| matches!(command, Command::Change(_, change) if accepts(change))).count()
 }
 
+/// Whether the log's maintenance task must be woken after this command commits.
 fn changes_maintenance(command: &Command) -> bool {
     matches!(
         command,
@@ -222,7 +252,7 @@ fn changes_maintenance(command: &Command) -> bool {
     )
 }
 
-/// The offsets that the receipts of these acknowledgements name for a cursor, ascending.
+/// Returns the distinct offsets, ascending, that the `Settle` commands in `accepts` acknowledge for the cursor.
 fn accepted_by(accepts: &[Command], which: CursorRef) -> Vec<i64> {
     let mut offsets = Vec::new();
     for command in accepts {
@@ -237,8 +267,11 @@ fn accepted_by(accepts: &[Command], which: CursorRef) -> Vec<i64> {
     offsets
 }
 
-/// Apply stamps deliveries and leases with the entry's time, so that is the latest. The leader has planned by the
-/// earliest time which leases are over; what apply judges by itself is moved back to that time here.
+/// Encodes the commands as a Raft entry, allowing for clock uncertainty.
+///
+/// The state machine stamps deliveries and leases with the entry's time, so the entry carries the latest possible time.
+/// The leader, however, uses the earliest possible time to decide which leases have ended. The minimum idle time of a
+/// claim and the delay of an immediate release are shifted by the difference, so that they use the earliest time too.
 fn entry_of(mut commands: Vec<Command>, now: TimeOfDay) -> Payload {
     for command in &mut commands {
         match command {
@@ -257,7 +290,8 @@ fn entry_of(mut commands: Vec<Command>, now: TimeOfDay) -> Payload {
     Payload::command(Tag::StreamBatch, now.latest_ms, storage::codec::encode(&Batch(commands)))
 }
 
-/// The command that makes `changes` to the rules which the `earlier` commands of its entry leave.
+/// Builds the command that applies `changes` to the cursor's rules. Starts from the cursor's last `Configure` among the
+/// `earlier` commands of the same entry, or from the `stored` rules if there is none.
 fn configure(which: CursorRef, stored: Rules, earlier: &[Command], changes: &[(String, String)]) -> Command {
     let newer = earlier.iter().rev().find_map(|command| match command {
         Command::Change(of, Change::Configure(Named(rules))) if *of == which => Some(rules.clone()),

@@ -1,4 +1,6 @@
-//! The node's budget for the windows of order by key, and each window's share of that budget.
+//! Limits the number of messages in all key-ordering windows of a node, and records full windows for operators.
+//!
+//! Invariant: dropping a window's budget returns everything that the window has reserved.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,23 +12,25 @@ use model::stream::CursorRef;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The least time between two counts of a full window's keys, since a count looks at every place.
+/// The minimum time between two searches for a full window's hot keys, because each search visits every message.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The hot keys of a log's full windows, by named cursor; `None` stands for the queue's own.
+/// The hot keys of each full window of a log, by named cursor. The map key `None` stands for the queue's own window.
 pub(crate) type FullWindows = Arc<Mutex<BTreeMap<Option<CursorRef>, Vec<HotLine>>>>;
 
-/// The places in all windows of a node, and the further ones for delayed messages.
+/// Counts the messages in all key-ordering windows of a node.
 #[derive(Default)]
 pub(crate) struct KeyBudget {
+    /// The messages that count against `KEY_WINDOWS_MAX`.
     known: Arc<AtomicUsize>,
+    /// The extra capacity granted for delayed messages, which counts against `KEY_EXEMPT_MAX`.
     exempt: Arc<AtomicUsize>,
 }
 
 impl KeyBudget {
     pub(super) fn for_window(&self, full_windows: FullWindows, cursor: Option<CursorRef>) -> WindowBudget {
         WindowBudget {
-            places: Reservation { all: self.known.clone(), own: 0, max: KEY_WINDOWS_MAX },
+            messages: Reservation { all: self.known.clone(), own: 0, max: KEY_WINDOWS_MAX },
             exempt: Reservation { all: self.exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
             cursor,
             full_windows,
@@ -36,9 +40,9 @@ impl KeyBudget {
     }
 }
 
-/// One window's share of the node's budgets, and its entry among its log's full windows, until it is dropped.
+/// One window's reservations in the node's `KeyBudget`, and its entry in `FullWindows`. Both are released on drop.
 pub(crate) struct WindowBudget {
-    places: Reservation,
+    messages: Reservation,
     exempt: Reservation,
     cursor: Option<CursorRef>,
     full_windows: FullWindows,
@@ -47,18 +51,19 @@ pub(crate) struct WindowBudget {
 }
 
 impl WindowBudget {
-    /// Counts `messages` for this window, and returns how many the node has left.
+    /// Sets this window's reservation to `messages`, and returns how many more messages the node's budget allows.
     pub(crate) fn count(&mut self, messages: usize) -> usize {
-        self.places.count(messages)
+        self.messages.count(messages)
     }
 
-    /// Makes room in the window for the cursor's `delayed` messages, as far as the node has any.
+    /// Grants the window extra capacity for `delayed` messages, as far as the node's `KEY_EXEMPT_MAX` allows.
     pub(crate) fn exempt(&mut self, window: &mut Window, delayed: usize) {
         let spare = self.exempt.count(self.exempt.own);
         self.exempt.count(window.exempt(delayed, spare));
     }
 
-    /// Tells operators whether the window is full, in a log that ends at `end`.
+    /// Lists the window and its hot keys in `FullWindows` if it is full, and removes it otherwise. `end` is the log's
+    /// end offset.
     pub(crate) fn report_full(&mut self, window: &Window, end: i64) {
         if !window.is_full(end) {
             self.full_windows.lock().remove(&self.cursor);
@@ -78,7 +83,7 @@ impl Drop for WindowBudget {
     }
 }
 
-/// What one window takes of a budget of `max` places.
+/// One window's part (`own`) of a node-wide message count (`all`) whose limit is `max`.
 struct Reservation {
     all: Arc<AtomicUsize>,
     own: usize,
@@ -86,7 +91,7 @@ struct Reservation {
 }
 
 impl Reservation {
-    /// Returns how many places are left.
+    /// Sets the reservation to `messages`, even beyond the limit, and returns the node's remaining capacity.
     fn count(&mut self, messages: usize) -> usize {
         self.all.fetch_add(messages, Ordering::Relaxed);
         let all = self.all.fetch_sub(self.own, Ordering::Relaxed) - self.own;

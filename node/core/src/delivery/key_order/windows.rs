@@ -1,6 +1,9 @@
-//! Order by key for named cursors: a key is busy while a message of it is owned, or an earlier one is unread.
-//! Invariant: a plan sees every committed command, since the one loop that proposes them also owns the windows. So a
-//! take that finds nothing need only wait for the log's next entry, or for room in the node's budget.
+//! The key-ordering windows of named cursors. A message is blocked while another message with its key is pending, or an
+//! earlier one is unread.
+//!
+//! Invariant: planning a take sees every committed command, because the proposer both proposes the commands and owns
+//! the windows. A take that finds nothing therefore only needs to wait for the log's next entry, or for capacity in the
+//! node's budget.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -15,10 +18,10 @@ use crate::delivery::records::Visibility;
 use crate::delivery::served_log::{ServedLog, extent_of};
 use crate::rpc::streams::CallError;
 
-/// A window that no take has used for this long returns its share of the node's budget.
+/// A key window that no take has used for this long is dropped, which returns its capacity to the node's budget.
 pub(crate) const WINDOW_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The windows of a log's ordered cursors, within one term, each with the time of its last take.
+/// The windows of a log's key-ordered cursors, each with its budget and the time of its last take. Valid for one term.
 #[derive(Default)]
 pub(crate) struct Windows(BTreeMap<CursorRef, (Window, WindowBudget, Instant)>);
 
@@ -35,12 +38,13 @@ impl Windows {
         self.0.retain(|_, (.., used)| used.elapsed() < WINDOW_IDLE_TIMEOUT);
     }
 
-    /// `None` unless the cursor is ordered, and [`Self::read_ahead`] has made its window.
+    /// Returns the cursor's window, or `None` if the cursor is not ordered by key or `read_ahead` has not created one.
     pub(crate) fn of(&mut self, which: CursorRef) -> Option<&mut Window> {
         self.0.get_mut(&which).map(|(window, ..)| window)
     }
 
-    /// Reads further keys once, if the cursor is ordered and has fewer than `count` free messages.
+    /// Reads one more page of keys if the cursor is ordered by key and has fewer than `count` deliverable messages.
+    /// Creates the cursor's window on first use.
     pub(crate) async fn read_ahead(&mut self, log: &ServedLog, which: CursorRef, count: usize) -> Result<()> {
         let next = log.with_cursor(which, |cursor, machine| {
             let by = cursor.rules().ordered_by.as_ref()?;
@@ -50,11 +54,13 @@ impl Windows {
             *used = Instant::now();
 
             let is_short = free(window, cursor, machine, count).len() < count;
-            // A message that waits for its retry is pending.
+            // In a named cursor, a message that awaits redelivery stays pending, so the pending count covers all
+            // delayed messages.
             budget.exempt(window, cursor.owned_count());
             window.allow(budget.count(window.size()));
             let can_read = window.can_read(extent_of(cursor, machine).next);
             let wanted = (is_short && can_read).then(|| wanted(window, cursor, machine))?;
+            // Reserve the capacity before the read, so that other windows cannot claim it meanwhile.
             budget.count(window.size() + wanted.offsets.len());
             Some((Visibility::of(cursor), by.clone(), wanted))
         })?;
@@ -65,12 +71,12 @@ impl Windows {
         Ok(())
     }
 
-    /// Tells operators which windows are full after a turn.
+    /// Updates the operators' list of full windows. The proposer calls this after each batch.
     pub(crate) fn report_full(&mut self, log: &ServedLog) {
         for (which, (window, budget, _)) in &mut self.0 {
             let _closed = log.with_cursor(*which, |cursor, machine| {
                 let end = extent_of(cursor, machine).next;
-                // A window lets acknowledged messages go only when it is asked for a free one.
+                // A window drops acknowledged messages only in `free`, so it may look full until `free` has run.
                 if window.is_full(end) {
                     free(window, cursor, machine, 1);
                     budget.exempt(window, cursor.owned_count());
@@ -80,16 +86,17 @@ impl Windows {
         }
     }
 
-    /// Notes what a command is about to change. The next plan asks the cursor what has come of it.
+    /// Marks the offsets that `command` may change; call this before proposing the command. The next plan reads their
+    /// actual status from the cursor, so a rejected command does no harm.
     pub(crate) fn note_command(&mut self, log: &ServedLog, command: &Command) {
         match command {
-            Command::Change(which, change) => self.expect_change(log, *which, change),
+            Command::Change(which, change) => self.note_change(log, *which, change),
             Command::Remove(positions) => {
                 for (window, ..) in self.0.values_mut() {
                     positions.iter().for_each(|removed| window.touch(removed.offset, removed.offset + 1));
                 }
             }
-            Command::Delete(deletion) => self.expect_deletion(log, deletion),
+            Command::Delete(deletion) => self.note_deletion(log, deletion),
             Command::TrimStep(step) => {
                 for (from, to) in step.ranges.within(i64::MAX).unwrap_or_default() {
                     self.0.values_mut().for_each(|(window, ..)| window.touch(from, to));
@@ -109,8 +116,9 @@ impl Windows {
         }
     }
 
-    /// A deleted record may be unread in a window, and a dropped message may be pending without its record.
-    fn expect_deletion(&mut self, log: &ServedLog, deletion: &Deletion) {
+    /// Marks the offsets that a deletion may change. Both records and pending IDs are needed: a deleted record may be
+    /// unread in a window, and a pending message may already have lost its record.
+    fn note_deletion(&mut self, log: &ServedLog, deletion: &Deletion) {
         for (which, (window, ..)) in &mut self.0 {
             touch_pending(window, log, *which, &deletion.ids);
             match &deletion.scope {
@@ -120,7 +128,8 @@ impl Windows {
         }
     }
 
-    fn expect_change(&mut self, log: &ServedLog, which: CursorRef, change: &Change) {
+    /// Marks the offsets that `change` may affect in the cursor's window, or drops the window if it must be rebuilt.
+    fn note_change(&mut self, log: &ServedLog, which: CursorRef, change: &Change) {
         let Some(window) = self.of(which) else { return };
         match change {
             Change::Accept(ids) => touch_pending(window, log, which, ids),
@@ -131,6 +140,7 @@ impl Windows {
                 let is_cumulative =
                     log.with_cursor(which, |cursor, _| cursor.leases().is_some_and(|it| it.is_cumulative));
                 for Receipt { offset, .. } in receipts {
+                    // A cumulative acknowledgement also settles all earlier offsets.
                     window.touch(if is_cumulative == Ok(false) { *offset } else { 0 }, offset.saturating_add(1));
                 }
             }
@@ -143,7 +153,8 @@ impl Windows {
                 }
             }
             Change::RemoveConsumer(_) | Change::Dismiss(_) => window.touch(0, i64::MAX),
-            // These may bring back messages that the window has passed, or end the order.
+            // These changes may bring back messages that the window has passed, or turn ordering off. The next take
+            // builds a new window if needed.
             Change::Claim(_)
             | Change::Seek(_)
             | Change::Replace(_)
@@ -154,7 +165,7 @@ impl Windows {
                 self.0.remove(&which);
             }
             Change::AddConsumer(_) | Change::Letters(_) | Change::Pause(_) | Change::Recall => {}
-            // A change gets these forms only as it is proposed.
+            // These compact forms are not expected here: the proposer creates them only after `note_command`.
             Change::TakeRanges(_) | Change::AcceptIds(_) | Change::AcceptOffsets(_) => {
                 self.0.remove(&which);
             }
@@ -162,13 +173,14 @@ impl Windows {
     }
 }
 
+/// Makes the window check again those messages among `ids` that are pending in the cursor `which`.
 fn touch_pending(window: &mut Window, log: &ServedLog, which: CursorRef, ids: &[Id]) {
     let _closed = log.with_cursor(which, |cursor, _| {
         ids.iter().filter_map(|id| cursor.owner(*id)).for_each(|owner| window.touch(owner.offset, owner.offset + 1));
     });
 }
 
-/// Up to `count` offsets that may be handed out, ascending.
+/// Returns up to `count` ascending unread offsets that can be delivered without violating the order of any key.
 pub(crate) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Vec<i64> {
     let extent = extent_of(cursor, machine);
     window.follow(extent.start);
@@ -183,6 +195,7 @@ pub(crate) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMach
     })
 }
 
+/// Returns the offsets whose keys the window needs to read next.
 fn wanted(window: &Window, cursor: &Cursor, machine: &PartitionMachine) -> Wanted {
     let Extent { start, next } = extent_of(cursor, machine);
     window.wanted(next, |from| {

@@ -1,5 +1,9 @@
-//! The gateway's side of readers, whose deliveries cost no commit. For each log whose readers its clients use, a node
-//! has one wait at the leader, and one stream of notes. Invariant: a note names only messages that were sent.
+//! Serves readers on the gateway, the node that the client is connected to.
+//!
+//! For each log whose readers are in use, one background task long-polls the leader for new records, and sends the
+//! leader notes: reports of how far each reader's messages have been sent.
+//!
+//! Invariant: a note covers only messages that were sent to the client.
 pub(crate) mod watchers;
 
 use std::collections::BTreeMap;
@@ -21,6 +25,7 @@ use crate::delivery::{ByteLimit, DeliveryNumbers, Leased, NamedCursor, Page, Str
 use crate::rpc::streams::{Call, Outcome, ReaderCall, ReaderNote, ReadersMark};
 use watchers::{KnownReader, Watcher, Watchers};
 
+/// How often the gateway checks for due keep-alive notes and unused readers. Also the delay after a rejected long poll.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Opens readers, pulls their messages and waits for more, on the client's node. Cheap to clone.
@@ -29,46 +34,52 @@ pub struct ReaderGateway(Arc<Inner>);
 
 struct Inner {
     streams: StreamGateway,
-    /// The logs whose readers this node's clients use.
+    /// The logs whose readers this node's clients use. Each has a running `watch_log` task.
     watched: Mutex<BTreeMap<GroupId, Arc<WatchedLog>>>,
 }
 
+/// The state that the clients of one log's readers share with the log's background task.
 #[derive(Default)]
 struct WatchedLog {
     watchers: Mutex<Watchers>,
+    /// Wakes `send_notes` when a reader is added to `Watchers::unreported`.
     has_unreported: Notify,
 }
 
-/// A client's use of a reader. The leader hears of its end.
-struct Use {
+/// Marks a reader as in use during a pull or a wait. Dropping the guard schedules a progress note to the leader.
+struct UseGuard {
     log: Arc<WatchedLog>,
     watcher: Arc<Watcher>,
 }
 
-/// A reader's page on its way to a client. The next pull gets the messages that are not noted as sent.
+/// A guard that the protocol holds while it sends a reader's page to the client. Call `note_sent` for each message
+/// sent; the next pull returns the other messages again. Other pulls of the reader on this node wait for the drop.
 #[must_use]
 pub struct ReaderPull {
-    used: Use,
+    used: UseGuard,
+    /// Identifies this pull, so that the leader can tell which pull a progress note completes.
     token: u64,
-    /// The sequence after which the reader has nothing left, if its page ends the log.
+    /// If the page exhausts the reader's backlog, the delivery sequence of its last message, or 0 for an empty page.
     drained_at: Option<u64>,
     _pull_lock: OwnedMutexGuard<()>,
 }
 
 impl WatchedLog {
-    fn tell(&self, which: &ReaderRef) {
+    /// Asks the background task to report the reader's current progress to the leader.
+    fn schedule_note(&self, which: &ReaderRef) {
         self.watchers.lock().unreported.insert(which.clone());
         self.has_unreported.notify_one();
     }
 }
 
-impl Drop for Use {
+impl Drop for UseGuard {
     fn drop(&mut self) {
-        self.log.tell(&self.watcher.known.which);
+        self.log.schedule_note(&self.watcher.known.which);
     }
 }
 
 impl ReaderPull {
+    /// Records that the message at `offset` was sent to the client. Call this in delivery order.
     pub fn note_sent(&self, offset: i64, delivery: DeliveryNumbers) {
         self.used.watcher.progress.lock().sent = Delivered { sequence: delivery.sequence, next: offset + 1 };
     }
@@ -80,6 +91,7 @@ impl Drop for ReaderPull {
         progress.token = self.token;
         let has_more = self.drained_at.is_none_or(|last| progress.sent.sequence < last);
         drop(progress);
+        // The long poll reports only new records, so it would not wake a client for those that this pull left behind.
         if has_more {
             self.used.watcher.wake();
         }
@@ -91,12 +103,13 @@ impl ReaderGateway {
         Self(Arc::new(Inner { streams, watched: Mutex::default() }))
     }
 
+    /// Whether the cluster's feature level supports readers.
     pub fn allows_readers(&self) -> bool {
         self.0.streams.context().image.borrow().require(Level::V5).is_ok()
     }
 
-    /// Creates a reader, unless a cursor or a reader of its name exists. It gets the records from the offset `from` on,
-    /// but below `lasts_below` only the last of each subject.
+    /// Creates a reader, unless a named cursor or a reader with that name exists. The reader starts at offset `from`.
+    /// Below offset `lasts_below`, it receives only the last record of each subject.
     pub async fn open_reader(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -110,7 +123,8 @@ impl ReaderGateway {
         self.0.streams.change(&cursor.stream, Call::Reader(open)).await.map(drop)
     }
 
-    /// The reader's next messages. The page may be empty though more is left.
+    /// Fetches the reader's next messages from the leader. Returns the page, its delivery numbers, and the guard on
+    /// which the caller records the messages that it sends. The page may be empty even though more messages remain.
     pub async fn pull_reader(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -122,6 +136,7 @@ impl ReaderGateway {
         let pull_lock = used.watcher.pull_lock.clone().lock_owned().await;
         let mut pull = ReaderPull { used, token: rand::random(), drained_at: None, _pull_lock: pull_lock };
 
+        // Clear the flag before the request, so that a wake-up that arrives during the pull is not lost.
         pull.used.watcher.has_news.send_replace(false);
         let note = ReaderNote { token: pull.token, ..pull.used.watcher.note() };
         match self.0.streams.call(&cursor.stream, Call::Reader(ReaderCall::Pull { note, take, fit })).await? {
@@ -135,19 +150,22 @@ impl ReaderGateway {
         }
     }
 
-    /// Waits until a pull may find more than the last one, or that the reader has ended. Cancel safe.
+    /// Waits until another pull may find new messages, or may find that the reader has ended. Cancel safe.
     pub async fn wait_reader(&self, cursor: &Permit<Read, NamedCursor>, reader: &KnownReader) {
         let used = self.use_reader(&cursor.stream, reader);
         let mut has_news = used.watcher.has_news.subscribe();
-        used.log.tell(&reader.which);
+        // Subscribing comes first, so that the note tells the leader that a client is waiting.
+        used.log.schedule_note(&reader.which);
         let _the_watcher_has_the_sender = has_news.wait_for(|has_news| *has_news).await.is_ok();
     }
 
+    /// Counts the clients on this node that wait for messages of the reader named by `cursor`.
     pub(crate) fn waiting(&self, cursor: &NamedCursor) -> usize {
         self.0.watched.lock().get(&cursor.stream.group()).map_or(0, |log| log.watchers.lock().waiting(&cursor.name))
     }
 
-    fn use_reader(&self, stream: &StreamHandle, reader: &KnownReader) -> Use {
+    /// Registers the reader as in use, and starts the background task of its log if none is running.
+    fn use_reader(&self, stream: &StreamHandle, reader: &KnownReader) -> UseGuard {
         let mut all = self.0.watched.lock();
         let log = all.entry(stream.group()).or_insert_with(|| {
             let log = Arc::new(WatchedLog::default());
@@ -155,9 +173,10 @@ impl ReaderGateway {
             log
         });
         let watcher = log.watchers.lock().enter(reader);
-        Use { log: log.clone(), watcher }
+        UseGuard { log: log.clone(), watcher }
     }
 
+    /// Runs the background task of one log until this node tracks none of the log's readers.
     async fn watch_log(self, stream: StreamHandle, log: Arc<WatchedLog>) {
         tokio::select! {
             biased;
@@ -166,7 +185,7 @@ impl ReaderGateway {
         }
     }
 
-    /// Returns once no reader is left.
+    /// Sends the scheduled progress notes to the leader. Returns once this node tracks none of the log's readers.
     async fn send_notes(&self, stream: &StreamHandle, log: &WatchedLog) {
         let mut sweep_at = Instant::now() + SWEEP_INTERVAL;
         loop {
@@ -186,9 +205,11 @@ impl ReaderGateway {
         }
     }
 
-    /// Returns false once the log has no reader left, and is forgotten.
+    /// Schedules keep-alive notes and forgets unused readers. If no reader remains, unregisters the log and returns
+    /// false.
     fn sweep(&self, group: GroupId, log: &WatchedLog) -> bool {
         log.watchers.lock().sweep();
+        // Check under the lock of `watched`, so that `use_reader` cannot add a reader to a log that is being removed.
         let mut all = self.0.watched.lock();
         let is_empty = log.watchers.lock().is_empty();
         if is_empty {
@@ -197,7 +218,7 @@ impl ReaderGateway {
         !is_empty
     }
 
-    /// Never returns.
+    /// Long-polls the leader, and wakes the readers that have ended or may have new messages. Never returns.
     async fn follow_news(&self, stream: &StreamHandle, log: &WatchedLog) {
         let mut seen: Option<ReadersMark> = None;
         loop {
@@ -205,6 +226,7 @@ impl ReaderGateway {
             match self.0.streams.call(stream, Call::Reader(ReaderCall::Wait { seen, with_subjects })).await {
                 Ok((Outcome::News(news), _)) => {
                     let mut watchers = log.watchers.lock();
+                    // A new epoch means that the leader's reader table was rebuilt from the committed positions.
                     if seen.replace(news.seen).is_some_and(|before| before.epoch != news.seen.epoch) {
                         watchers.report_all();
                         log.has_unreported.notify_one();
@@ -212,7 +234,7 @@ impl ReaderGateway {
                     watchers.wake(&news);
                 }
                 Err(StreamError::Unavailable(_)) => {}
-                // Each pull then learns what is wrong.
+                // Wake every client, so that each receives the error from its own pull.
                 _ => {
                     log.watchers.lock().wake_all();
                     sleep(SWEEP_INTERVAL).await;

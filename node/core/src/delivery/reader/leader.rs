@@ -1,5 +1,7 @@
-//! Answers the calls for the readers of a log that is led here. Invariant: a pull, a wait and a description write
-//! nothing, and a pull that is repeated reads from the same place.
+//! Handles requests for the readers of a log on the log's leader.
+//!
+//! Invariant: pulling, waiting and describing write no reader state to the log, and a retried pull reads from the same
+//! position.
 mod backlog;
 mod describe;
 mod lifecycle;
@@ -33,7 +35,7 @@ pub(crate) struct ReaderLeader {
     index: Arc<SubjectIndex>,
     stream: Arc<StreamLeader>,
     table: Mutex<ReaderTable>,
-    /// Notified when a gateway has told what it has sent of a reader.
+    /// Notified when a gateway reports how far it has sent a reader's messages. `await_sent` waits on this.
     has_notes: Notify,
 }
 
@@ -42,6 +44,7 @@ impl ReaderLeader {
         Self { log, index, stream, table: Mutex::default(), has_notes: Notify::new() }
     }
 
+    /// Handles a gateway's reader request. Returns the response and, for a pull, the parts that carry the records.
     pub(crate) async fn serve_readers(&self, call: ReaderCall) -> Result<(Outcome, Vec<Bytes>)> {
         let outcome = match call {
             ReaderCall::Pull { note, take, fit } => return self.pull(note, take, fit).await,
@@ -64,14 +67,15 @@ impl ReaderLeader {
         Ok((outcome, Vec::new()))
     }
 
-    /// Answers a cursor's call for a reader. `None` if the call is left to a named cursor, which the reader may just
-    /// have become.
+    /// Handles a named-cursor request whose name belongs to a reader. Returns `None` if the reader had to be promoted
+    /// to a named cursor; the caller must then pass the request on to that cursor.
     pub(crate) async fn serve_as_cursor(&self, which: ReaderRef, call: &CursorCall) -> Result<Option<Outcome>> {
         Ok(Some(match call {
             _ if call.is_for_group() => return self.log.confirm().await.and(Err(StreamRefusal::Exists.into())),
             CursorCall::Describe => {
                 self.log.confirm().await?;
-                // A client waits for as many messages as it is told of, so none that is too old may count.
+                // A client waits for as many messages as the description reports, so messages beyond the stream's
+                // maximum age must be trimmed before they are counted.
                 let _or_later = Box::pin(self.stream.trim_by_age()).await;
                 self.await_sent(&which).await;
                 Outcome::Cursors(Report(vec![self.reader_view(&which, true).await?]))
@@ -98,6 +102,8 @@ impl ReaderLeader {
             | CursorCall::Configure(_)
             | CursorCall::SetRules { .. }
             | CursorCall::Pause { .. } => {
+                // Only a named cursor supports these changes. Wait for any page in flight first, so that the cursor
+                // starts after the messages that the client has received.
                 self.await_sent(&which).await;
                 let unread = self.unread(&which).await?;
                 self.promote(&which, &[unread.lasts(), &[unread.selection.lasts_below]].concat()).await?;
@@ -105,6 +111,7 @@ impl ReaderLeader {
             }
 
             CursorCall::Pull { .. } | CursorCall::PullOrWait { .. } | CursorCall::AwaitWakeUps { .. } => {
+                // The gateway takes this consumer for a named cursor, and must look it up again.
                 return Err(PullError::Reconfigured.into());
             }
             CursorCall::Settle(_) | CursorCall::SettleGeneration { .. } => {
@@ -128,21 +135,24 @@ impl ReaderLeader {
         self.log.machine(|machine| machine.stream().reader(name).map(|(reader, _)| reader.which()))
     }
 
+    /// Adds the reader to the in-memory table, or removes it, to match the replicated state.
     pub(crate) fn sync_reader(&self, which: &ReaderRef) -> Result<()> {
         self.with_reader(which, |_| ()).map(drop)
     }
 
-    /// The offers of the readers that push, in up to `OFFER_PARTS` parts.
+    /// Returns the offers of the push readers, in up to `OFFER_PARTS` shards. An offer announces a push consumer's
+    /// delivery subject, so that a node with a subscriber to that subject starts pulling.
     pub(crate) fn offers(&self) -> BTreeMap<u8, Arc<BTreeSet<Interest>>> {
         self.table().offers.clone()
     }
 
-    /// Forgets all reader state that is not in the log.
+    /// Discards all reader state that is not replicated, including uncommitted positions.
     pub(crate) fn clear(&self) {
         *self.table.lock() = ReaderTable::default();
     }
 
-    /// Each term begins with an empty roster. Never call this while the machine is read.
+    /// Locks the reader table, and empties it first if a new Raft term has begun. Never call this while reading the
+    /// state machine: `with_reader` takes the two locks in the opposite order.
     fn table(&self) -> MutexGuard<'_, ReaderTable> {
         let term = self.log.local.raft().status_now().term;
         let mut table = self.table.lock();
@@ -152,7 +162,8 @@ impl ReaderLeader {
         table
     }
 
-    /// Brings the roster up to date with the log for one reader, and changes it there. `None` if it has ended.
+    /// Synchronizes the reader's table entry with the replicated state, then runs `change` on the entry. Returns `None`
+    /// if the reader has been closed or promoted.
     fn with_reader<R>(&self, which: &ReaderRef, change: impl FnOnce(&mut LiveReader) -> R) -> Result<Option<R>> {
         let mut table = self.table();
         let has_changed = self.log.machine(|machine| match machine.stream().reader_at(which) {
@@ -168,6 +179,7 @@ impl ReaderLeader {
         if has_changed {
             self.log.needs_maintenance.notify_one();
             if live.is_none() {
+                // Wake the gateways' long polls, which report the ended reader.
                 self.log.local.pulse();
             }
         }

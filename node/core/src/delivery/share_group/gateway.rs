@@ -1,5 +1,7 @@
-//! The entries for a share group's cursor. Invariant: an acknowledgement, an acquisition and a dismissal are made once,
-//! and only if this node leads the log, since the next leader recalls all that the consumers hold.
+//! The entry points through which the `shares` module uses a share group's cursor.
+//!
+//! Invariant: an acknowledgement, an acquisition or a dismissal is attempted once, and only if this node leads the log.
+//! None is retried on the next leader, because that leader recalls all messages that the consumers hold.
 use std::sync::Arc;
 
 use futures::TryFutureExt;
@@ -15,12 +17,13 @@ use crate::delivery::stream::gateway::{StreamError, StreamGateway};
 use crate::delivery::{AcquireRequest, Acquired, CursorStart, NamedCursor};
 use crate::rpc::streams::{CallError, CursorCall};
 
-/// The two results of [`ShareGroupGateway::acknowledge_and_acquire`]. `Unavailable` says that this node does not
-/// lead the log, or that the outcome is unknown; `NoCursor` that the cursor is missing; `Exists` that it is
-/// no share group's.
+/// The two results of `ShareGroupGateway::acknowledge_and_acquire`.
+///
+/// In both, `Unavailable` means that this node does not lead the log or that the outcome is unknown, `NoCursor` that
+/// the cursor does not exist, and `Exists` that the name belongs to a consumer that is not a share group.
 #[derive(Debug)]
 pub struct ShareOutcome {
-    /// A success is committed.
+    /// `Ok` means that the acknowledgements are committed.
     pub acknowledged: Result<(), StreamError>,
     pub acquired: Result<Acquired, StreamError>,
 }
@@ -37,7 +40,8 @@ impl ShareGroupGateway {
         Self { streams, registry }
     }
 
-    /// Both halves share an entry, and either may be empty. Never waits for records; cancel safe.
+    /// Serves a ShareFetch or ShareAcknowledge for one partition. The acknowledgements and the acquisition are queued
+    /// together so that they can share a Raft entry; either may be absent. Never waits for new records. Cancel safe.
     pub async fn acknowledge_and_acquire(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -60,6 +64,8 @@ impl ShareGroupGateway {
         ShareOutcome { acknowledged: acknowledged.map_err(unserved), acquired: acquired.map_err(unserved) }
     }
 
+    /// Finds the share group's cursor on this node. If the log is not being served, asks the supervisor to start
+    /// serving it and fails with `Unavailable`.
     fn led_share(&self, cursor: &NamedCursor) -> Result<(Arc<ShareGroupLeader>, CursorRef), StreamError> {
         let Some(components) = self.registry.get(cursor.stream.group()) else {
             self.streams.context().start_serving(cursor.stream.group());
@@ -69,15 +75,16 @@ impl ShareGroupGateway {
         Ok((components.share_groups.clone(), which))
     }
 
-    /// Makes the messages due, uncounted, whose lease the consumer still has. Queued before the call returns.
+    /// Releases the messages on which the consumer has an unexpired lease, without counting the delivery. The release
+    /// is queued, but not yet committed, when this function returns.
     pub fn release_held(&self, cursor: &Permit<Read, NamedCursor>, consumer: &str) {
         if let Ok((leader, which)) = self.led_share(cursor) {
             leader.release_held(which, consumer);
         }
     }
 
-    /// Makes the consumer's messages due, each with its delivery counted, and removes the consumer. The dismissal is
-    /// queued before the call returns, and the future only waits for its commit.
+    /// Removes the consumer and releases its messages for redelivery, counting the current delivery. The command is
+    /// queued before this function returns; the future only waits for the commit.
     pub fn dismiss(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -89,15 +96,16 @@ impl ShareGroupGateway {
         }
     }
 
-    /// Notes that a share group finds another protocol's cursor under its name, in a log that is led here.
+    /// Records, for operators' reports, that a share group cannot fetch because another protocol's cursor has its name.
+    /// Does nothing unless this node serves the log.
     pub(crate) fn note_name_taken(&self, cursor: &NamedCursor) {
         if let Some(components) = self.registry.get(cursor.stream.group()) {
             components.share_groups.note_name_taken(&cursor.name);
         }
     }
 
-    /// Gives the cursor of this generation a new start and new rules in one entry, and leaves nothing pending. Works
-    /// through any node.
+    /// Atomically gives the cursor with this `generation` a new start and new rules, and drops its pending messages.
+    /// The request is forwarded to the leader, so it works on any node.
     pub async fn replace(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -111,6 +119,7 @@ impl ShareGroupGateway {
     }
 }
 
+/// Converts a leader's error: a rejection keeps its reason, and every other error becomes `Unavailable`.
 fn unserved(error: CallError) -> StreamError {
     match error {
         CallError::Refused(refusal) => refusal.into(),

@@ -1,5 +1,6 @@
-//! Serves the consumers of share groups, who hold their messages only for as long as this leader leads.
-//! Invariant: the loop of turns recalls what earlier consumers hold before it proposes anything else.
+//! Acknowledges and releases the messages of share consumers, whose locks last only as long as this node leads the log.
+//!
+//! Invariant: the proposer recalls the messages of earlier consumers before it proposes anything else.
 pub(crate) mod fetch;
 mod plan;
 
@@ -22,14 +23,15 @@ use crate::delivery::served_log::ServedLog;
 use crate::delivery::wait_queue::leader::WaitQueues;
 use crate::rpc::streams::CallError;
 
-/// The ranges of one acknowledgement: more than a consumer holds.
+/// The maximum number of offset ranges in one acknowledgement, chosen to exceed what a consumer can hold.
 const ACKNOWLEDGED_MAX: usize = 4 * PAGE_MAX;
-/// How long a share group counts as blocked after its last fetch.
+/// How long after its last fetch a share group is reported as blocked by another cursor with the same name.
 const NAME_TAKEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The commands that free what the consumers of share groups hold.
+/// Returns a `Recall` command for each share group that has consumers. A recall releases the consumers' messages
+/// without counting the delivery.
 pub(crate) fn recalls(machine: &PartitionMachine) -> Vec<Command> {
-    // Each turn of every log asks.
+    // Every log's proposer calls this for every batch, so avoid the scan if the log has no share group.
     if machine.stream().own_cursor_count() == machine.stream().cursor_count() {
         return Vec::new();
     }
@@ -43,7 +45,7 @@ pub(crate) struct ShareGroupLeader {
     log: Arc<ServedLog>,
     wait_queues: Arc<WaitQueues>,
     consumers: Arc<ConsumerLeader>,
-    /// When share groups have last found their names taken by other cursors.
+    /// For each share group whose name belongs to another protocol's cursor, when a fetch last met that conflict.
     taken_names: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -64,14 +66,17 @@ impl ShareGroupLeader {
         taken_names.insert(name.to_owned(), Instant::now());
     }
 
-    /// The names that share groups have recently found taken by other cursors.
+    /// Returns the share groups that recently could not fetch because another protocol's cursor has their name.
     pub(crate) fn taken_names(&self) -> Vec<String> {
         let mut taken_names = self.taken_names.lock().clone();
         taken_names.retain(|_, noted| noted.elapsed() < NAME_TAKEN_TIMEOUT);
         taken_names.into_keys().collect()
     }
 
-    /// Asks no quorum: a deposed leader commits nothing, and a consumer that gets nothing asks again.
+    /// Looks up a share group's cursor. Fails with `Exists` if the name belongs to another kind of consumer.
+    ///
+    /// Leadership is not confirmed with a quorum: a deposed leader cannot commit anything, and a consumer that receives
+    /// nothing fetches again.
     pub(super) fn find_share(&self, name: &str) -> Result<CursorRef> {
         if !self.log.is_open() || self.log.has_expired() {
             return Err(CallError::Retry);
@@ -84,11 +89,13 @@ impl ShareGroupLeader {
         Ok(found?)
     }
 
-    /// Has the loop take a turn, so that the recall comes even if no consumer does.
+    /// Wakes the proposer and waits until it has recalled any messages locked under an earlier leader. Maintenance
+    /// calls this so that the recall happens even if no consumer sends a request.
     pub(crate) async fn await_recall(&self) -> Result<()> {
         if self.log.machine(recalls)?.is_empty() { Ok(()) } else { self.log.proposals.barrier().await }
     }
 
+    /// Commits the acknowledgements of a ShareFetch or ShareAcknowledge request.
     pub(super) async fn acknowledge_held(
         &self,
         which: CursorRef,
@@ -111,6 +118,7 @@ impl ShareGroupLeader {
         Ok(())
     }
 
+    /// Queues the release of the messages on which the consumer has an unexpired lease, without counting the delivery.
     pub(super) fn release_held(&self, which: CursorRef, consumer: &str) {
         let now_ms = self.log.wall_ms();
         let tokens = self.log.with_cursor(which, |cursor, _| {
@@ -123,7 +131,8 @@ impl ShareGroupLeader {
         }
     }
 
-    /// Writes nothing for a consumer that owns nothing.
+    /// Queues the removal of a consumer, which releases its messages, and returns a future that waits for the commit.
+    /// Writes nothing if the consumer holds no messages.
     pub(super) fn dismiss(self: Arc<Self>, which: CursorRef, consumer: &str) -> BoxFuture<'static, Result<()>> {
         if self.log.with_cursor(which, |cursor, _| cursor.has_consumer(consumer)) == Ok(false) {
             return Box::pin(ready(Ok(())));

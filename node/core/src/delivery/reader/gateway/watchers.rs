@@ -1,5 +1,6 @@
-//! The readers of one log that this node's clients use, and which of them a written subject wakes.
-//! Invariant: a reader is entered before its pull and stays between pulls, so it misses no news.
+//! Tracks the readers of one log that this node's clients use, and finds the readers to wake for a written subject.
+//!
+//! Invariant: a reader is registered before its first pull and stays registered between pulls, so it misses no wake-up.
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,50 +14,56 @@ use tokio::time::Instant;
 
 use crate::rpc::streams::{ReaderNote, ReadersNews};
 
-/// How long an unused reader's position is kept for a new leader. It is committed well before.
+/// How long the gateway keeps an unused reader's position in case a new leader needs it. The leader commits positions
+/// much sooner than this.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The leader of a full log takes a reader for abandoned after a few of these, whenever it would expire.
+/// The upper limit on the keep-alive interval of a reader in use. At the limit on readers, the leader treats a reader
+/// as abandoned after a few such intervals, regardless of the reader's own expiry time.
 const NOTE_INTERVAL_MAX: Duration = Duration::from_secs(3);
 
-/// What a gateway needs to know of a reader.
+/// The identity and settings of a reader that a gateway needs in order to pull and wait for its messages.
 #[derive(Clone, Debug)]
 pub struct KnownReader {
     pub(super) which: ReaderRef,
-    /// At least one.
+    /// The reader's subject filters. Never empty: an unfiltered reader has the wildcard `>`.
     patterns: Vec<String>,
-    /// How often the leader must hear that the reader is in use.
+    /// How often the gateway must tell the leader that the reader is in use, so that the reader does not expire.
     note_interval: Duration,
 }
 
+/// The gateway's state for one reader, shared by all clients of that reader on this node.
 pub(super) struct Watcher {
     pub(super) known: KnownReader,
-    /// Held from a pull until its messages are sent, so overlapping pulls deliver in order.
+    /// Held from the start of a pull until its messages are sent, so that overlapping pulls deliver in order.
     pub(super) pull_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Whether a pull may find more than the last one. Each waiting client has a receiver.
+    /// Whether another pull may find new messages. Each waiting client holds one receiver.
     pub(super) has_news: watch::Sender<bool>,
     pub(super) progress: Mutex<SentProgress>,
 }
 
+/// How far this gateway has sent a reader's messages to clients.
 #[derive(Clone, Copy)]
 pub(super) struct SentProgress {
     pub(super) sent: Delivered,
-    /// Of the last pull that has ended.
+    /// The token of the last finished pull. Reporting the token lets the leader accept pulls from other gateways.
     pub(super) token: u64,
+    /// When the background task last collected a note about this reader for the leader.
     noted_at: Instant,
 }
 
 type ByPattern = BTreeMap<String, BTreeSet<ReaderRef>>;
 
+/// The readers of one log that this gateway tracks, indexed by identity and by subject filter.
 #[derive(Default)]
 pub(super) struct Watchers {
     all: BTreeMap<ReaderRef, Arc<Watcher>>,
     by_pattern: ByPattern,
-    /// The readers of which the leader is to get a note.
+    /// The readers whose progress must be reported to the leader.
     pub(super) unreported: BTreeSet<ReaderRef>,
 }
 
 impl KnownReader {
-    /// `None` for a named cursor.
+    /// Extracts a reader's settings from a consumer's description. Returns `None` if `view` describes a named cursor.
     pub fn of(view: &NamedCursorView) -> Option<Self> {
         let leases = view.rules.leases.as_ref().filter(|_| view.leases.is_reader)?;
         let expires = Duration::from_millis(leases.expires_ms.unwrap_or(i64::MAX).unsigned_abs());
@@ -73,6 +80,7 @@ impl Watcher {
         self.has_news.send_if_modified(|has_news| !std::mem::replace(has_news, true));
     }
 
+    /// Builds the note that tells the leader how far messages were sent, and whether a client is waiting.
     pub(super) fn note(&self) -> ReaderNote {
         let SentProgress { sent, token, .. } = *self.progress.lock();
         ReaderNote { which: self.known.which.clone(), sent, token, is_waiting: self.has_news.receiver_count() > 0 }
@@ -80,6 +88,8 @@ impl Watcher {
 }
 
 impl Watchers {
+    /// Returns the reader's watcher, registering one if needed. A new watcher starts out woken, because records may
+    /// have been written before it was registered.
     pub(super) fn enter(&mut self, known: &KnownReader) -> Arc<Watcher> {
         if let Some(watcher) = self.all.get(&known.which) {
             return watcher.clone();
@@ -102,11 +112,12 @@ impl Watchers {
         self.all.is_empty()
     }
 
+    /// Whether any reader filters by subject. If none does, the leader need not list the written subjects.
     pub(super) fn has_filters(&self) -> bool {
         self.by_pattern.keys().any(|pattern| pattern != REST)
     }
 
-    /// How many clients wait for the readers of this name.
+    /// Counts the clients that wait for a reader with this name, in any generation.
     pub(super) fn waiting(&self, name: &str) -> usize {
         let of = |generation| ReaderRef { name: name.to_owned(), generation };
         self.all.range(of(0)..=of(u64::MAX)).map(|(_, watcher)| watcher.has_news.receiver_count()).sum()
@@ -116,6 +127,8 @@ impl Watchers {
         self.all.values().for_each(|watcher| watcher.wake());
     }
 
+    /// Wakes the readers that have ended or whose filter matches a written subject. Wakes all readers if the leader did
+    /// not list the subjects.
     pub(super) fn wake(&self, news: &ReadersNews) {
         let Some(subjects) = &news.subjects else { return self.wake_all() };
         let mut patterns = BTreeSet::new();
@@ -126,7 +139,7 @@ impl Watchers {
         matching.chain(&news.ended).filter_map(|which| self.all.get(which)).for_each(|watcher| watcher.wake());
     }
 
-    /// A new leader knows only the committed positions.
+    /// Schedules a progress note for every reader, because a new leader knows only the committed positions.
     pub(super) fn report_all(&mut self) {
         self.unreported.extend(self.all.keys().cloned());
     }
@@ -140,10 +153,11 @@ impl Watchers {
         notes
     }
 
-    /// Keeps the readers that are in use from expiring, and forgets those that have long been unused.
+    /// Schedules keep-alive notes for the readers in use, and forgets the readers unused for `LINGER_TIMEOUT`.
     pub(super) fn sweep(&mut self) {
         self.all.retain(|which, watcher| {
             let silence = watcher.progress.lock().noted_at.elapsed();
+            // The map holds one reference. Any other belongs to a pull or a wait in progress.
             let is_used = Arc::strong_count(watcher) > 1;
             if is_used && silence >= watcher.known.note_interval {
                 self.unreported.insert(which.clone());
@@ -163,7 +177,8 @@ impl Watchers {
     }
 }
 
-/// Adds the patterns that begin with `prefix`, and whose rest matches `words`. Sorted patterns are a tree of words.
+/// Adds to `found` the patterns that start with `prefix` and whose remainder matches `words`, the rest of a subject.
+/// The sorted map serves as a trie: the search descends by one word only if some pattern has the longer prefix.
 fn find<'a>(all: &'a ByPattern, prefix: &str, words: &str, found: &mut BTreeSet<&'a str>) {
     let pattern = |last: &str| all.get_key_value(&format!("{prefix}{last}")).map(|(pattern, _)| pattern.as_str());
     let (word, rest) = words.split_once('.').map_or((words, None), |(word, rest)| (word, Some(rest)));

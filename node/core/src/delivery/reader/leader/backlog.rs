@@ -1,4 +1,7 @@
-//! Finds and counts the records that a reader has yet to get.
+//! Finds and counts the records that a reader has not received yet.
+//!
+//! A backlog has two parts: below the offset `lasts_below`, the last record of each matching subject (the *lasts*), and
+//! from that offset on, every matching record.
 use std::sync::Arc;
 
 use model::partition::PartitionMachine;
@@ -10,19 +13,23 @@ use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::rpc::streams::CallError;
 
-/// The records that a reader has yet to get.
+/// A snapshot of a reader's filter and position, which together determine its unread records.
 pub(super) struct ReaderBacklog {
     pub(super) selection: Arc<ReaderFilter>,
-    /// The offsets of the last record of each subject, if some lie ahead.
+    /// The ascending offsets of each subject's last record below `lasts_below`. May be empty once the reader has passed
+    /// all of them.
     pub(super) lasts: Arc<[i64]>,
+    /// The offset at which the search for unread records starts.
     pub(super) from: i64,
 }
 
 impl ReaderBacklog {
+    /// Returns the last-per-subject offsets that the reader has not passed.
     pub(super) fn lasts(&self) -> &[i64] {
         &self.lasts[self.lasts.partition_point(|last| *last < self.from)..]
     }
 
+    /// Returns up to `count` unread last-per-subject offsets whose records are still in the stream.
     fn present_lasts(&self, machine: &PartitionMachine, count: usize) -> Vec<i64> {
         self.lasts()
             .iter()
@@ -32,13 +39,15 @@ impl ReaderBacklog {
             .collect()
     }
 
-    /// From this offset on, the reader gets every record that matches.
+    /// Returns the offset from which the reader receives every matching record, not only the last of each subject.
     pub(super) fn rest(&self) -> i64 {
         self.from.max(self.selection.lasts_below)
     }
 }
 
 impl ReaderLeader {
+    /// Returns the reader's backlog. Queries the subject index if the last-per-subject offsets are needed but not
+    /// cached.
     pub(super) async fn unread(&self, which: &ReaderRef) -> Result<ReaderBacklog> {
         let known = self.with_reader(which, |live| (live.selection.clone(), live.next()))?;
         let (selection, from) = known.ok_or(CallError::Retry)?;
@@ -56,7 +65,7 @@ impl ReaderLeader {
         Ok(ReaderBacklog { selection, lasts, from })
     }
 
-    /// The next offsets, up to `count`, and the offset at which the search goes on.
+    /// Returns up to `count` unread offsets, and the offset at which the next search continues.
     pub(super) async fn first_unread(&self, unread: &ReaderBacklog, count: usize) -> Result<(Vec<i64>, i64)> {
         let (lasts, extent) =
             self.log.machine(|machine| (unread.present_lasts(machine, count), machine.stable_extent()))?;
@@ -68,6 +77,7 @@ impl ReaderLeader {
         Ok((found.offsets, if found.rest.is_empty() { extent.next } else { found.rest.start }))
     }
 
+    /// Counts the records in the backlog. To limit the work, a count of a page or more may be an overestimate.
     pub(super) async fn count_unread(&self, unread: &ReaderBacklog) -> Result<u64> {
         let present = self.log.machine(|machine| unread.present_lasts(machine, PAGE_MAX).len())?;
         let lasts = if present < PAGE_MAX { present } else { unread.lasts().len() };

@@ -11,11 +11,13 @@ use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::rpc::streams::CallError;
 
-/// How long a list of readers counts their messages. The counts of the others ignore their filters.
+/// How long a listing of readers may spend on filtered counts of unread messages. The counts of the remaining readers
+/// ignore their subject filters.
 const COUNTING_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl ReaderLeader {
-    /// Without `is_filtered` nothing is read, and the count of unread messages ignores the filter.
+    /// Describes a reader, as for JetStream's consumer info. If `is_filtered` is false, no records are read, and the
+    /// count of unread messages ignores the reader's subject filter.
     pub(crate) async fn reader_view(&self, which: &ReaderRef, is_filtered: bool) -> Result<NamedCursorView> {
         let live = self.with_reader(which, |live| (live.sent, live.active_ms, live.puller.is_some()))?;
         let (sent, active_ms, is_pulled) = live.ok_or(CallError::Retry)?;
@@ -36,6 +38,7 @@ impl ReaderLeader {
         self.with_reader(which, |live| live.skip_to(from))?;
         let unread = ReaderBacklog { from, ..unread };
         view.unread = self.count_unread(&unread).await?;
+        // Beyond one page, `count_unread` also counts records that do not match, so refine the count.
         if view.unread > PAGE_MAX as u64 {
             let rest = self.index.count_matching(&unread.selection.patterns, unread.rest()..i64::MAX).await?;
             view.unread = view.unread.min(unread.lasts().len() as u64 + rest).max(1);
@@ -44,7 +47,8 @@ impl ReaderLeader {
         Ok(view)
     }
 
-    /// As the parts of a response, since its head has no room for all readers that a log may have.
+    /// Describes all readers of the log, as JSON arrays to send in the parts of a response. The head of a response is
+    /// too small for the number of readers that a log may have.
     pub(crate) async fn reader_views(&self) -> Result<Vec<Bytes>> {
         let all: Vec<ReaderRef> =
             self.log.machine(|machine| machine.stream().readers().map(|(reader, _)| reader.which()).collect())?;
@@ -53,6 +57,7 @@ impl ReaderLeader {
         for which in &all {
             match self.reader_view(which, Instant::now() < until).await {
                 Ok(view) => views.push(view),
+                // The reader ended during the listing.
                 Err(_) if self.with_reader(which, |_| ())?.is_none() => {}
                 Err(error) => return Err(error),
             }
@@ -62,7 +67,8 @@ impl ReaderLeader {
         views.chunks(PAGE_MAX).map(part).collect()
     }
 
-    /// The first offsets from `from` on that the reader of this name has yet to get; `None` if there is no such reader.
+    /// Returns up to `count` of the reader's unread offsets, starting at `from`, without moving the reader. Returns
+    /// `None` if no reader has this name.
     pub(crate) async fn peek_reader(&self, name: &str, from: i64, count: usize) -> Result<Option<Vec<i64>>> {
         let Some(which) = self.reader_named(name)? else { return Ok(None) };
         let unread = self.unread(&which).await?;

@@ -1,6 +1,7 @@
-//! The life of the readers of a log that is led here: opening, expiring, committing their positions now and then, and
-//! making one a named cursor when it is to change. Invariant: only a sweep looks at all readers, and none comes sooner
-//! than a reader may expire.
+//! Opens and closes readers on the leader, commits their positions periodically, and promotes them to named cursors.
+//!
+//! Invariant: routine work visits all readers only in a *sweep*, which runs no sooner than a reader may expire or the
+//! positions are due to be committed.
 use std::time::Duration;
 
 use model::cursor::ackset::Ranges;
@@ -14,17 +15,21 @@ use super::ReaderLeader;
 use crate::delivery::proposals::Result;
 use crate::rpc::streams::{CallError, Outcome};
 
-/// What a reader repeats at most, if its gateway dies together with the leader.
+/// How often the leader commits reader positions. This limits how much a reader receives twice if its gateway fails
+/// together with the leader.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
-/// The least time between two sweeps, or readers that expire one by one would each cost a look at all.
+/// The minimum time between sweeps. Without it, readers that expire one by one would each cause a scan of all readers.
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// The readers that one command names, so that an entry stays small.
-const NAMED_MAX: usize = 4_096;
-/// In a full log, so many readers give way at once that have had no subscriber for this long.
+/// The maximum number of readers in one command, which keeps the Raft entry small.
+const READERS_PER_COMMAND_MAX: usize = 4_096;
+/// The maximum number of abandoned readers that are closed at once when a limit on readers is reached.
 const EVICTED_MAX: usize = 1_024;
+/// How long a push reader must have had no subscriber before it may be closed to make room for a new reader.
 const ABANDONED_DELAY: Duration = Duration::from_secs(10);
 
 impl ReaderLeader {
+    /// Creates a reader within the node's `cursors_max` limit. The reader starts at `from`, or, if `lasts_below` is
+    /// greater, at the earliest of its last-per-subject records.
     pub(super) async fn open(&self, reader: Reader, from: i64) -> Result<Outcome> {
         let max = self.log.context.config().limits.cursors_max;
         if self.readers_on_node() >= max && self.reader_named(&reader.name)?.is_none() {
@@ -43,6 +48,7 @@ impl ReaderLeader {
 
         let (name, token) = (reader.name.clone(), reader.token);
         let opened = self.open_reader(reader, first).await?;
+        // Cache the offsets only if this request created the reader. Another reader may have different filters.
         let own = self.log.machine(|machine| {
             machine.stream().reader(&name).filter(|(known, _)| known.token == token).map(|(known, _)| known.which())
         })?;
@@ -52,12 +58,14 @@ impl ReaderLeader {
         Ok(opened)
     }
 
-    /// The readers in the replicas of this node.
+    /// Counts the readers in all replicas on this node, including followers.
     fn readers_on_node(&self) -> usize {
         let count = |machine: &PartitionMachine| machine.stream().readers().len();
         self.log.context.router.locals().iter().filter_map(|local| local.raft().partition(count)).sum()
     }
 
+    /// Commits the creation of a reader. If the log is full, closes abandoned readers and retries once, unless the
+    /// stream has a configured consumer limit.
     async fn open_reader(&self, reader: Reader, from: i64) -> Result<Outcome> {
         let name = reader.name.clone();
         let is_bounded = reader.leases().is_some_and(|leases| leases.consumers_max.is_some());
@@ -80,7 +88,7 @@ impl ReaderLeader {
         self.close_readers(&abandoned).await
     }
 
-    /// The longest abandoned first.
+    /// Returns the push readers that have had no subscriber for `ABANDONED_DELAY`, longest idle first.
     fn abandoned(&self) -> Vec<ReaderRef> {
         let table = self.table();
         let all = table.live.iter().filter_map(|(which, live)| Some((live.abandoned_since()?, which)));
@@ -90,14 +98,15 @@ impl ReaderLeader {
     }
 
     pub(crate) async fn close_readers(&self, readers: &[ReaderRef]) -> Result<()> {
-        for some in readers.chunks(NAMED_MAX) {
+        for some in readers.chunks(READERS_PER_COMMAND_MAX) {
             self.log.change(Command::Reader(ReaderCommand::Close(some.to_vec()))).await?;
             some.iter().try_for_each(|which| self.sync_reader(which))?;
         }
         Ok(())
     }
 
-    /// The cursor passes over what lies before and between the ascending offsets `lasts`.
+    /// Turns the reader into a named cursor at its current position. The cursor skips the offsets before and between
+    /// the ascending offsets in `lasts`, so that it still delivers only the last record of each subject there.
     pub(super) async fn promote(&self, which: &ReaderRef, lasts: &[i64]) -> Result<()> {
         let delivered = self.with_reader(which, |live| live.sent)?.ok_or(CallError::Retry)?;
         let firsts = [delivered.next].into_iter().chain(lasts.iter().map(|last| last + 1));
@@ -109,19 +118,20 @@ impl ReaderLeader {
             .change(Command::Reader(ReaderCommand::Promote { which: which.clone(), delivered, skipped }))
             .await
         {
-            // Another call may have promoted the reader meanwhile.
+            // A concurrent request may already have promoted the reader.
             Ok(_) | Err(CallError::Refused(StreamRefusal::NoCursor)) => self.sync_reader(which),
             Err(error) => Err(error),
         }
     }
 
+    /// Replicates the position of every reader that has moved since its last commit.
     pub(crate) async fn commit_positions(&self) -> Result<()> {
         let moved: Vec<_> = {
             let table = self.table();
             let moved = table.live.iter().filter(|(_, live)| live.sent != live.committed);
             moved.map(|(which, live)| (which.clone(), live.sent)).collect()
         };
-        for some in moved.chunks(NAMED_MAX) {
+        for some in moved.chunks(READERS_PER_COMMAND_MAX) {
             self.log.change(Command::Reader(ReaderCommand::Advance(some.to_vec()))).await?;
             for (which, sent) in some {
                 self.with_reader(which, |live| live.committed = *sent)?;
@@ -130,7 +140,8 @@ impl ReaderLeader {
         Ok(())
     }
 
-    /// Sweeps if that is due, and returns when it is next; `None` if the log has no reader.
+    /// Commits positions and closes expired readers, if due. Returns the time until the next call is needed, or `None`
+    /// if the log has no readers.
     pub(crate) async fn maintain(&self) -> Result<Option<Duration>> {
         let count = self.log.machine(|machine| machine.stream().readers().len())?;
         let now = Instant::now();
@@ -145,7 +156,8 @@ impl ReaderLeader {
             return Ok(Some(at - now));
         }
 
-        // A new leader knows no reader, and a call that is dropped tells nothing of its command.
+        // The table can differ from the replicated state: a new leader starts with an empty table, and a canceled
+        // request does not update the table when its command commits.
         if known != count {
             let mut all: Vec<ReaderRef> = self.table().live.keys().cloned().collect();
             self.log.machine(|machine| all.extend(machine.stream().readers().map(|(reader, _)| reader.which())))?;

@@ -1,4 +1,6 @@
-//! Answers a reader's pull with its next page. The position moves only when the gateway reports what it has sent.
+//! Responds to a reader's pull with the next page of messages.
+//!
+//! Invariant: the reader's position moves only when the gateway reports which messages it has sent to the client.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,10 +15,12 @@ use crate::delivery::proposals::Result;
 use crate::delivery::served_log::seen;
 use crate::rpc::streams::{ByteLimit, CallError, DeliveryNumbers, Leased, Outcome, PullError, ReaderNote, TakeRequest};
 
-/// How long a description waits for a page that is on its way.
+/// How long describing or promoting a reader waits for the gateway's report on a page in flight.
 const SENDING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ReaderLeader {
+    /// Applies the gateway's progress `note`, then returns the reader's next page within the limits of `take` and
+    /// `fit`. Fails with `Retry` while another gateway has a page of this reader in flight.
     pub(super) async fn pull(
         &self,
         note: ReaderNote,
@@ -38,6 +42,8 @@ impl ReaderLeader {
         let (offsets, looked_to) = self.first_unread(&unread, take.count.clamp(1, PAGE_MAX)).await?;
         let Fetched { mut entries, stopped_at } = self.log.entries(&offsets, PAGE_BYTES).await?;
         unread.from = stopped_at.unwrap_or(looked_to);
+        // If the search stopped before the log end without a match, report one remaining message so that the gateway
+        // pulls again.
         let is_searching = entries.is_empty() && unread.from < seen.next;
         let beyond = if is_searching { 1 } else { self.count_unread(&unread).await? };
 
@@ -61,11 +67,13 @@ impl ReaderLeader {
         let count = total - entries.len() as u64;
 
         self.with_reader(which, |live| {
+            // Skip only the offsets before the page. The page must stay readable until the gateway has sent it.
             live.skip_to(entries.first().map_or(unread.from, |first| first.position.offset));
             if planted::is(Bug::ReaderRunsAhead) {
                 live.sent = Delivered { sequence: sent.sequence + entries.len() as u64, next: unread.from };
             }
         })?;
+        // A deposed leader may lack newer records, so confirm leadership before reporting that nothing is left.
         if entries.is_empty() && count == 0 {
             self.log.confirm_idle().await?;
         }
@@ -74,7 +82,8 @@ impl ReaderLeader {
         Ok((Outcome::Pulled(packed, Leased { deliveries, unread: count, dead: Vec::new() }), parts))
     }
 
-    /// What a pull is told of a reader that has ended.
+    /// Returns the error for a pull of an ended reader: `Reconfigured` if another reader or a named cursor has its
+    /// name, otherwise `NoCursor`.
     async fn why_ended(&self, name: &str) -> Result<CallError> {
         let has_successor = |machine: &PartitionMachine| {
             machine.stream().cursor(name).is_some() || machine.stream().reader(name).is_some()
@@ -83,7 +92,7 @@ impl ReaderLeader {
         Ok(if has_successor { PullError::Reconfigured.into() } else { StreamRefusal::NoCursor.into() })
     }
 
-    /// Waits briefly until the gateway of a page that is on its way has told what it has sent.
+    /// If a page of the reader is in flight, waits up to `SENDING_TIMEOUT` for the gateway to report how much it sent.
     pub(super) async fn await_sent(&self, which: &ReaderRef) {
         let token = || self.table().live.get(which).and_then(|live| Some(live.held()?.token));
         let Some(held) = token() else { return };

@@ -1,5 +1,7 @@
-//! What the leader of a log remembers of its readers: how far each has come, when it was used, and where it pushes to.
-//! Invariant: a position moves only by a gateway's word that it has sent the messages, so no failure leaves a gap.
+//! The leader's in-memory state for the readers of a log: their positions, last use and push subjects.
+//!
+//! Invariant: a position moves only when a gateway reports that it has sent the messages, so a failure can repeat
+//! messages but never skip them.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,62 +12,77 @@ use tokio::time::Instant;
 use crate::rpc::streams::ReaderNote;
 use crate::rpc::subjects::Interest;
 
-/// How long a page on its way keeps other gateways from reading. Then they repeat it, since its gateway may be dead.
+/// How long a page in flight blocks pulls of the same reader by other gateways. Afterward they receive the page again,
+/// because the first gateway may have failed.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the note of a waiting client counts. A gateway repeats it sooner.
+/// How long a reader counts as in use after a gateway reports a waiting client. The gateway repeats its report before
+/// the reader can expire.
 const WAITING_TIMEOUT: Duration = Duration::from_secs(2);
-/// The ended readers that are named to the gateways. One that is further behind wakes all its readers.
+/// How many ended readers the leader remembers for long polls. A gateway that has missed more wakes all its readers.
 const ENDED_MAX: usize = 4_096;
-/// The offsets in all lists of last records. Beyond it the lists are dropped, and made again when they are needed.
+/// The limit on cached last-per-subject offsets across a log's readers. Exceeding it clears the cache, which is
+/// refilled on demand.
 const LASTS_MAX: usize = 2 << 20;
-/// A new reader copies only its own part of the offers.
+/// The number of shards for the offers of push readers. Shards are copied on write, so adding a reader copies only one.
 pub(crate) const OFFER_PARTS: u8 = 64;
 
-/// Which records a reader gets, and how much of each.
+/// Selects the records that a reader receives, and whether it receives their bodies.
 pub(super) struct ReaderFilter {
     pub(super) patterns: Vec<String>,
+    /// Below this offset, the reader receives only the last record of each subject.
     pub(super) lasts_below: i64,
     pub(super) is_headers_only: bool,
 }
 
-/// A pull whose gateway has yet to tell what it has sent.
+/// Reserves a reader for one gateway, from a pull until that gateway reports which messages it has sent.
 pub(super) struct Hold {
     pub(super) token: u64,
     until: Instant,
 }
 
+/// The leader's in-memory state for one reader.
 pub(super) struct LiveReader {
     pub(super) selection: Arc<ReaderFilter>,
+    /// The furthest position up to which a gateway has reported sending messages.
     pub(super) sent: Delivered,
+    /// The replicated position, from which a new leader would start.
     pub(super) committed: Delivered,
-    /// No record for the reader lies between `sent` and this offset.
+    /// No record for this reader lies between `sent` and this offset, so searches can start here.
     skipped_to: i64,
     hold: Option<Hold>,
-    /// The gateway of the last pull, and when that was, in ms since 1970.
+    /// The gateway that pulled last, and the time of that pull in Unix milliseconds.
     pub(super) puller: Option<(String, i64)>,
-    /// When a message was last sent, in ms since 1970.
+    /// When a gateway last reported a newly sent message, in Unix milliseconds.
     pub(super) active_ms: Option<i64>,
+    /// The start of the reader's idle time. Set in the future when a gateway reports a waiting client.
     used: Instant,
     is_waiting: bool,
+    /// The idle time after which the reader is closed.
     expires: Option<Duration>,
+    /// For a push reader, the announcement of its delivery subject to the nodes with subscribers.
     offer: Option<Interest>,
 }
 
+/// The in-memory state of all readers of a log, valid for one Raft term.
 #[derive(Default)]
 pub(super) struct ReaderTable {
     pub(super) term: u64,
-    /// Tells this roster's count of ended readers from another's. Drawn when a gateway first asks.
+    /// A random ID by which gateways detect that the table was replaced and `ended_count` restarted. Chosen at the
+    /// first long poll.
     pub(super) epoch: Option<u64>,
     pub(super) live: BTreeMap<ReaderRef, LiveReader>,
     pub(super) offers: BTreeMap<u8, Arc<BTreeSet<Interest>>>,
-    /// The readers that have ended last, and how many have in all.
+    /// The most recently ended readers, oldest first.
     ended: VecDeque<ReaderRef>,
+    /// How many readers have ended since this table was created.
     pub(super) ended_count: u64,
-    /// The offsets of the last records of each subject, and how many were entered since the lists were dropped.
+    /// For each reader, the cached offsets of the last record of each subject.
     pub(super) lasts: BTreeMap<ReaderRef, Arc<[i64]>>,
+    /// An upper bound on the number of offsets in `lasts`, checked against `LASTS_MAX`.
     lasts_entered: usize,
-    /// When all readers are next looked at; `None` for at once.
+    /// When the readers are next checked for expiry. `None` means immediately.
     pub(super) sweep_at: Option<Instant>,
+    /// When the readers' positions are next committed.
     pub(super) commit_at: Option<Instant>,
 }
 
@@ -103,6 +120,7 @@ impl LiveReader {
         self.used = self.used.max(Instant::now());
     }
 
+    /// Applies a gateway's progress report. A late report neither moves the position back nor ends a later pull's hold.
     pub(super) fn note(&mut self, note: &ReaderNote, now_ms: i64) {
         if note.sent.sequence > self.sent.sequence {
             self.active_ms = Some(now_ms);
@@ -114,11 +132,13 @@ impl LiveReader {
         self.used = self.used.max(Instant::now() + if note.is_waiting { WAITING_TIMEOUT } else { Duration::ZERO });
     }
 
+    /// Returns the reservation for the page in flight, unless it has timed out.
     pub(super) fn held(&self) -> Option<&Hold> {
         self.hold.as_ref().filter(|hold| Instant::now() < hold.until)
     }
 
-    /// Returns false while another gateway's page is on its way. A gateway makes one pull of a reader at a time.
+    /// Reserves the reader for a pull by `gateway`. Returns false while another gateway has a page in flight. A gateway
+    /// may replace its own reservation, because it runs only one pull per reader at a time.
     pub(super) fn begin_pull(&mut self, token: u64, gateway: &str, now_ms: i64) -> bool {
         if self.held().is_some() && self.puller.as_ref().is_some_and(|(puller, _)| puller != gateway) {
             return false;
@@ -128,12 +148,14 @@ impl LiveReader {
         true
     }
 
+    /// Returns when the reader expires if it stays unused, or `None` if it never expires.
     pub(super) fn expires_at(&self) -> Option<Instant> {
         let end = self.used + self.expires?;
         Some(self.hold.as_ref().map_or(end, |hold| end.max(hold.until)))
     }
 
-    /// Since when a reader that pushes has had no subscriber, as one that a listing of keys has left behind.
+    /// Returns since when a push reader has had no subscriber; a listing of keys leaves such readers behind. Returns
+    /// `None` for a pull reader, or while a client is waiting.
     pub(super) fn abandoned_since(&self) -> Option<Instant> {
         Some(self.used).filter(|_| self.offer.is_some() && !self.is_waiting)
     }
@@ -152,7 +174,7 @@ impl ReaderTable {
         self.live.insert(which, live);
     }
 
-    /// Returns whether the reader was known.
+    /// Removes the reader and records its end for the gateways' long polls. Returns whether it was in the table.
     pub(super) fn remove(&mut self, which: &ReaderRef) -> bool {
         let Some(live) = self.live.remove(which) else { return false };
         if let Some((offer, offers)) = live.offer.zip(self.offers.get_mut(&part_of(which))) {
@@ -168,7 +190,8 @@ impl ReaderTable {
         true
     }
 
-    /// The readers that have ended after the first `count`; `None` if some of them are forgotten.
+    /// Returns the readers that ended since `ended_count` was `count`, or `None` if the table has forgotten any of
+    /// them.
     pub(super) fn ended_after(&self, count: u64) -> Option<Vec<ReaderRef>> {
         let newer = usize::try_from(self.ended_count.checked_sub(count)?).ok()?;
         Some(self.ended.range(self.ended.len().checked_sub(newer)?..).cloned().collect())
@@ -183,12 +206,13 @@ impl ReaderTable {
         self.lasts.insert(which, lasts);
     }
 
-    /// Drops the lists that their readers have passed.
+    /// Drops the cached last-per-subject offsets of each reader that has passed all of them.
     pub(super) fn drop_passed_lasts(&mut self) {
         self.lasts.retain(|which, lasts| {
             let Some(live) = self.live.get_mut(which) else { return false };
             let is_needed = lasts.last().is_some_and(|last| *last >= live.next());
             if !is_needed {
+                // Without this skip, the next pull would compute the offsets again.
                 live.skip_to(live.selection.lasts_below);
             }
             is_needed
@@ -197,6 +221,7 @@ impl ReaderTable {
     }
 }
 
+/// Returns the shard of `ReaderTable::offers` that holds this reader's offer.
 fn part_of(which: &ReaderRef) -> u8 {
     which.name.bytes().fold(0_u8, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte)) % OFFER_PARTS
 }

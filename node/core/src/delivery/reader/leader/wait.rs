@@ -1,4 +1,5 @@
-//! Answers a gateway's long poll with the subjects that were written and the readers that have ended.
+//! Responds to a gateway's long poll with the subjects that were written and the readers that have ended. Whenever the
+//! leader cannot list these cheaply and completely, it tells the gateway to wake all its readers.
 use std::collections::BTreeSet;
 
 use model::partition::PartitionMachine;
@@ -10,11 +11,12 @@ use crate::delivery::proposals::Result;
 use crate::delivery::served_log::POLL_TIMEOUT;
 use crate::rpc::streams::{CallError, RangeBound, ReadRange, ReadersMark, ReadersNews};
 
-/// A gateway that is so many records behind wakes all its readers, rather than learn each subject.
+/// If a gateway is more than this many records behind, it wakes all its readers instead of receiving each subject.
 const BEHIND_MAX: i64 = 16 * PAGE_MAX as i64;
 
 impl ReaderLeader {
-    /// Waits until the log has grown or a reader has ended. A gateway's first call is answered at once.
+    /// Waits up to `POLL_TIMEOUT` until the log grows or a reader ends, and returns the changes since `seen`. A
+    /// gateway's first poll has no `seen` and returns immediately. `with_subjects` requests the written subjects.
     pub(super) async fn news(&self, seen: Option<ReadersMark>, with_subjects: bool) -> Result<ReadersNews> {
         let mut pulses = self.log.local.news();
         let waiting =
@@ -41,6 +43,7 @@ impl ReaderLeader {
         Ok(ReadersNews { seen: ReadersMark { next: page.rest.start, ..mark }, subjects, ended })
     }
 
+    /// Returns the current log end and count of ended readers. A gateway passes this mark back in its next long poll.
     fn readers_mark(&self) -> Result<ReadersMark> {
         let next = self.log.machine(PartitionMachine::last_stable_offset)?;
         let mut table = self.table();

@@ -1,4 +1,5 @@
-//! Serves a share fetch: queues takes for the proposer until one acquires records. `plan` chooses the records.
+//! Serves a ShareFetch: queues takes for the proposer until one acquires records or nothing is left to examine.
+//! `plan.rs` chooses the records.
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -11,27 +12,31 @@ use crate::delivery::proposals::{Result, TakeResult};
 use crate::delivery::{Acquired, Handover, Waiter};
 use crate::rpc::streams::{ByteLimit, TakeRequest, WaiterId};
 
-/// The takes of one acquisition that only skip offsets or read keys. The consumer's next turn goes on from there.
+/// The maximum number of takes per acquisition. A take may acquire nothing because it only skips offsets or reads
+/// ordering keys; after this many, the search continues at the consumer's next wake-up.
 const TAKES_MAX: usize = 16;
 
-/// What a consumer asks for.
+/// The parameters of a ShareFetch for one partition.
 #[derive(Clone, Copy)]
 pub struct AcquireRequest<'a> {
-    /// The most records. Unless `is_exact`, the rest of the last batch is acquired too, even beyond the cursor's limit
-    /// of pending messages.
+    /// The maximum number of records. Unless `is_exact` is set, the rest of the last record batch is acquired too, even
+    /// beyond the cursor's limit on pending messages.
     pub count: usize,
     pub is_exact: bool,
-    /// The most bytes of batches. With `at_least_one`, the first batch passes whatever its size.
+    /// The maximum total size of the record batches. With `at_least_one`, the first batch may exceed this limit.
     pub bytes: usize,
     pub at_least_one: bool,
-    /// One that does not want the rest, for all attempts of a request. After an attempt that has acquired nothing,
-    /// `WaitQueueGateway::await_wake_up` waits for unread or due records, and for freed locks.
+    /// The consumer's entry in the wait queue. Create it with `wants_rest` set to false, and reuse it for all attempts
+    /// of one ShareFetch. After an empty attempt, pass it to `WaitQueueGateway::await_wake_up` to wait for unread
+    /// records, redeliveries or freed locks.
     pub waiter: &'a Waiter,
-    /// Gives the records back uncounted, unless it is told that they are sent. Drop it before a dismissal.
+    /// The guard that releases the acquired records, without counting the delivery, unless they are marked as sent.
+    /// Drop the guard before calling `ShareGroupGateway::dismiss`, which would count the delivery.
     pub handover: &'a Handover,
 }
 
 impl ShareGroupLeader {
+    /// Locks available records for `consumer` and returns them after the commit. Does not wait for new records.
     pub(crate) async fn acquire(
         &self,
         which: CursorRef,
@@ -40,6 +45,7 @@ impl ShareGroupLeader {
     ) -> Result<Acquired> {
         let token = rand::random();
         let waiter_id = wanted.waiter.begin_take(wanted.count);
+        // Register the token before the take, so that the records are released even if this future is canceled.
         wanted.handover.note_acquisition(token, self.log.clone(), which);
         let acquired = self.take_batches(which, consumer, wanted, token, waiter_id).await?;
 
@@ -50,7 +56,8 @@ impl ShareGroupLeader {
         Ok(acquired)
     }
 
-    /// Cuts the batches here, so that no turn waits for that.
+    /// Runs up to `TAKES_MAX` takes until one acquires records. Unacquired records are cut from the batches here, in
+    /// the request's task, so that the proposer does not wait for that work.
     async fn take_batches(
         &self,
         which: CursorRef,
@@ -59,7 +66,8 @@ impl ShareGroupLeader {
         token: u64,
         waiter_id: Option<WaiterId>,
     ) -> Result<Acquired> {
-        // Spent messages count as due, and would give the line turn after turn until the next round of maintenance.
+        // Retire the messages that have reached the delivery limit. They count as due, and would otherwise keep waking
+        // waiters until the next round of maintenance.
         let now_ms = self.log.wall_ms();
         let exhausted = self.log.with_cursor(which, |cursor, machine| retired(cursor, machine, now_ms, PAGE_MAX))?;
         self.log.settle(which, exhausted).await?;

@@ -1,6 +1,7 @@
-//! The part of a plan that differs for a share group, whose consumers get whole batches: which of the due and unread
-//! offsets each take gets. Never decodes a batch, unless compaction has left holes in it.
-//! Invariant: a message's last delivery has no other message with it, unless that delivery is also its first.
+//! Chooses the due and unread offsets for each take of a share group. Share consumers receive whole record batches, so
+//! planning decodes a batch only if compaction has left holes in it.
+//!
+//! Invariant: on its last permitted delivery, a message is delivered alone, unless that delivery is also its first.
 use std::collections::BTreeMap;
 
 use model::cursor::ackset::Ranges;
@@ -20,33 +21,34 @@ use crate::log::{StoredBatch, placed};
 use crate::message::unpacker::Unpacker;
 use crate::rpc::streams::CallError;
 
-/// The messages that the takes of one turn may ask for. Further takes wait for the next turn.
+/// The limit on the total number of messages requested in one plan. Further demand waits for a later plan.
 const ASKED_MAX: usize = 4 * PAGE_MAX;
 
-/// What a turn has to hand out.
+/// The offsets that one plan can distribute among the takes of a share group.
 struct Candidates {
-    /// Due and unread ones, ascending. Those before the index `next` are handed out or skipped.
+    /// The unread offsets and those due for redelivery, ascending. Those before index `next` are assigned or skipped.
     offsets: Vec<i64>,
     next: usize,
-    /// The deliveries so far of the due ones.
+    /// The delivery count so far of each offset that is due for redelivery.
     due: BTreeMap<i64, u64>,
     delivery_limit: Option<u32>,
-    /// How many unread messages may still be handed out, besides the rest of a batch.
+    /// How many more unread messages the limit on pending messages allows. Completing a record batch may exceed it.
     credit: usize,
-    /// The ranges without a message that no take has named yet.
+    /// Half-open offset ranges that have no message. The next take's command tells the cursor to skip them.
     skipped: Vec<(i64, i64)>,
-    /// There are none, but the next plan looks further.
+    /// Set if no candidate was found, but the search is incomplete and the next plan will continue it.
     may_find_more: bool,
     visible: Visibility,
 }
 
-/// An offset that is handed out, and the largest timestamp of its batch.
+/// An offset assigned to a take, with the maximum timestamp of its record batch.
 struct Picked {
     offset: i64,
     time_ms: i64,
 }
 
 impl Candidates {
+    /// Collects candidates for `count` messages: redeliveries first, then unread messages as far as `credit` allows.
     fn of(
         cursor: &Cursor,
         machine: &PartitionMachine,
@@ -60,7 +62,7 @@ impl Candidates {
         let mut skipped = Vec::new();
         for range in cursor.leased_ranges(0, extent.next) {
             let is_due = range.due_ms <= now_ms && !cursor.rules().is_spent(range.deliveries);
-            // What the log start has passed ends at once.
+            // A pending message below the log start is skipped immediately, even if its lease has not ended.
             let end = if is_due { range.to } else { range.to.min(extent.start) };
             for offset in range.from..end {
                 if !machine.stream().has(offset, extent) {
@@ -74,7 +76,7 @@ impl Candidates {
         let new = (count - due.len()).min(credit);
         let UnreadOffsets { mut offsets, removed, has_more } = match window {
             Some(window) => UnreadOffsets::free(window, cursor, machine, new),
-            // A further page is for the rests of batches, and for offsets without a message.
+            // An extra page of offsets lets takes complete their last batch and pass over offsets without a message.
             None => UnreadOffsets::of(cursor, machine, if new == 0 { 0 } else { new + PAGE_MAX }),
         };
         skipped.extend(removed);
@@ -94,8 +96,9 @@ impl Candidates {
         }
     }
 
-    /// The most messages of a take that has this one. From half of the delivery limit on, each failure halves that
-    /// number, so that a message which ends its consumer kills no other (KAFKA-19972).
+    /// Returns the maximum number of messages in a take that includes `offset`. From half of the delivery limit on,
+    /// each failed delivery halves that number, so that a message that crashes its consumer does not exhaust the
+    /// deliveries of other messages (KAFKA-19972).
     fn take_max(&self, offset: i64) -> usize {
         let Some((&deliveries, limit)) = self.due.get(&offset).zip(self.delivery_limit) else { return usize::MAX };
         if deliveries > 0 && deliveries + 1 >= u64::from(limit) {
@@ -107,11 +110,12 @@ impl Candidates {
         }
     }
 
+    /// Whether the limit on pending messages allows delivering `offset`. A redelivery is already pending, so it fits.
     fn has_credit_for(&self, offset: i64) -> bool {
         self.credit > 0 || self.due.contains_key(&offset)
     }
 
-    /// The offsets to read for a take of `count` messages.
+    /// Returns the next candidate offsets whose batches must be read for a take of `count` messages.
     fn upcoming(&self, count: usize) -> &[i64] {
         let left = &self.offsets[self.next..];
         let first = left.first().filter(|first| self.has_credit_for(**first));
@@ -129,7 +133,8 @@ impl Candidates {
         }
     }
 
-    /// Picks a take's messages. Of the upcoming offsets below `end`, only those in the batches have a message.
+    /// Assigns up to `allotment` candidates to one take, plus the rest of the last batch unless `is_exact` is set.
+    /// `batches` is the result of a read up to `end`, so a candidate below `end` that is in no batch is skipped.
     fn pick(&mut self, batches: &[StoredBatch], end: i64, allotment: usize, is_exact: bool) -> Vec<Picked> {
         let mut picked = Vec::new();
         let mut take_max = usize::MAX;
@@ -166,7 +171,8 @@ impl Candidates {
     }
 }
 
-/// How many unread messages a cursor may hand out after the acknowledgements with which an entry begins.
+/// Returns how many unread messages the cursor may deliver once the acknowledgements in `first`, which precede the
+/// takes in the same Raft entry, have been applied.
 fn credit_after(
     cursor: &Cursor,
     machine: &PartitionMachine,
@@ -191,7 +197,9 @@ fn credit_after(
 }
 
 impl ShareGroupLeader {
-    /// As `ConsumerLeader::plan`, for a share group's cursor. The entry has the commands `first` before its takes.
+    /// Chooses the records for a share group's queued takes, as `ConsumerLeader::plan` does for other cursors. `first`
+    /// holds the commands that precede the takes in the Raft entry. Returns the takes to propose; a take that neither
+    /// acquires nor skips anything receives its empty response here.
     pub(crate) async fn plan_batches(
         &self,
         windows: &mut Windows,
@@ -218,6 +226,8 @@ impl ShareGroupLeader {
             if !is_allocated {
                 self.consumers.remove_if_served(which, &queued, selection.messages.len());
             } else if let Some(waiter_id) = queued.waiter_id.filter(|_| is_empty && queued.allotment > 0) {
+                // An earlier take may have used this allotment to complete a batch, so this waiter goes first next
+                // time.
                 self.wait_queues.put_back(which, waiter_id, queued.take.count);
             }
 
@@ -234,12 +244,14 @@ impl ShareGroupLeader {
         Ok(planned)
     }
 
+    /// Reads record batches within the take's byte limit, and picks the take's messages from them.
     async fn select_batches(&self, candidates: &mut Candidates, queued: &QueuedTake) -> Result<BatchSelection> {
         let bytes_max = queued.fit.map_or(PAGE_BYTES, |fit| fit.bytes.min(PAGE_BYTES));
         let is_too_large =
             |batch: &StoredBatch| queued.fit.is_some_and(|fit| fit.is_strict && batch.bytes.len() > fit.bytes);
 
-        // The second read is for a gap that compaction or a transaction has left, which may be wide.
+        // If the first read finds only a gap left by compaction or a transaction, the second read covers all remaining
+        // candidates, because the gap may be wide.
         for count in [queued.allotment, usize::MAX] {
             let wanted = candidates.upcoming(count);
             let Some(&last) = wanted.last() else { break };
@@ -287,7 +299,7 @@ mod tests {
         }
     }
 
-    /// Takes from a log of whole batches with the offsets 0 to 39.
+    /// Picks one take's offsets from a log of four uncompacted batches with the offsets 0 to 39.
     fn take(candidates: &mut Candidates, allotment: usize, is_exact: bool) -> Vec<i64> {
         let log = [0, 10, 20, 30].map(|base| batch(base, Compression::None, |_| true));
         candidates.pick(&log, 40, allotment, is_exact).iter().map(|one| one.offset).collect()
