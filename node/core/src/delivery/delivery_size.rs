@@ -1,16 +1,20 @@
-//! The sizes that the next deliveries of a cursor will have for a client that pulls by bytes. The gateway cannot know
-//! the numbers in their reply subjects, and a message that it gave back for its size would come out of order.
+//! Computes the size that a message counts against the `max_bytes` of a JetStream pull.
+//!
+//! The leader must apply this limit. The size includes the reply subject, whose numbers the gateway cannot know in
+//! advance, and a message that the gateway released for being too large would be delivered out of order.
 use super::served_log::ServedLog;
 use super::{DeliveryNumbers, StreamEntry};
 
-/// What a reply subject has besides its names and numbers, and the zeros that turn its time into nanoseconds.
+/// The fixed bytes of a reply subject: the prefix, the dots, and the zeros that turn milliseconds into nanoseconds.
 const REPLY_BYTES: usize = "$JS.ACK.".len() + "......".len() + "000000".len();
-/// What a block of headers has besides its lines, and a line besides its name and value.
+/// The fixed bytes of a NATS header block: the version line and the final empty line.
 const BLOCK_BYTES: usize = "NATS/1.0\r\n\r\n".len();
+/// The bytes of a header line besides the header's name and value.
 const LINE_BYTES: usize = ": \r\n".len();
 
 impl ServedLog {
-    /// Without the names of the stream and the consumer. `unread` messages follow this one.
+    /// Returns the bytes of `entry` as a JetStream delivery. The caller must add the lengths of the stream and consumer
+    /// names. `unread` is the number of messages after this one, which is part of the reply subject.
     pub(crate) fn delivery_size(
         &self,
         entry: &StreamEntry,
@@ -25,7 +29,8 @@ impl ServedLog {
     }
 }
 
-/// The headers and the payload, or the header that stands for the payload.
+/// Returns the bytes of a message's headers and payload. A headers-only consumer receives the header `Nats-Msg-Size` in
+/// place of the payload.
 fn content_bytes(entry: &StreamEntry, is_headers_only: bool) -> usize {
     let headers = entry.record.headers.clone();
     let lines: usize = headers.map(|it| it.key.len() + it.value.map_or(0, |value| value.len()) + LINE_BYTES).sum();

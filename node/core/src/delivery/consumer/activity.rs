@@ -1,5 +1,8 @@
-//! Tells a log's followers when the consumers of its groups last asked in vain. Such a take writes nothing, so the next
-//! leader would show a polling consumer as idle since its last message. A lost notice costs only that figure.
+//! Tracks when the consumers of Redis groups last polled without getting a message, for XINFO CONSUMERS.
+//!
+//! An empty take writes nothing to the log, so a new leader would show a polling consumer as idle since its last
+//! message. The leader therefore sends the poll times to its followers in *notices*, outside Raft. A lost notice
+//! affects only the reported idle time.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,21 +20,21 @@ use crate::delivery::proposals::Result;
 use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, ConsumerSeen};
 
-/// The least time between two notices of a log, and so the error of an idle time after an election.
+/// The minimum time between two notices to a log's followers, and thus the error of an idle time after an election.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
-/// A notice repeats what the one before has said, in case that was lost.
+/// A notice includes all polls up to this age. Consecutive notices therefore overlap, in case one is lost.
 const RECENT_MS: i64 = 2_500;
-/// The consumers of one request.
+/// The maximum number of consumers in one request to a follower.
 const CONSUMERS_MAX: usize = 1_024;
-/// The consumers whose last empty take a leader remembers.
+/// The maximum number of consumers per log whose last empty poll is remembered.
 const SEEN_MAX: usize = 16 << 10;
 
-/// When the consumers of one log were last active. These times hold in any term, so a new leader keeps them.
+/// Records when the consumers of one log last polled. The times are valid in any Raft term, so a new leader keeps them.
 pub(crate) struct ConsumerActivity {
     log: Arc<ServedLog>,
-    /// When consumers last asked and got nothing, which is not written; by their cursor and their name.
+    /// The Unix time of each consumer's last empty poll, keyed by cursor and consumer name. Not stored in the log.
     seen_ms: Mutex<BTreeMap<(CursorRef, String), i64>>,
-    /// Notified when a consumer has asked and got nothing.
+    /// Wakes `notify_followers` after an empty poll.
     has_seen: Notify,
 }
 
@@ -53,7 +56,8 @@ impl ConsumerActivity {
         self.seen_ms.lock().remove(&(which, consumer));
     }
 
-    /// Apply forgets idle consumers without telling the leader.
+    /// Locks the poll times, and clears them if they have reached `SEEN_MAX`. The state machine drops idle consumers
+    /// without notifying this type, so stale entries would otherwise accumulate.
     fn lock_bounded(&self) -> MutexGuard<'_, BTreeMap<(CursorRef, String), i64>> {
         let mut seen_ms = self.seen_ms.lock();
         if seen_ms.len() >= SEEN_MAX {
@@ -62,6 +66,7 @@ impl ConsumerActivity {
         seen_ms
     }
 
+    /// Returns a page of the consumers whose names sort after `after`. Their `seen_ms` includes empty polls.
     pub(super) fn consumers(&self, which: CursorRef, after: Option<String>) -> Result<Vec<ConsumerView>> {
         let mut page: Vec<ConsumerView> = self.log.with_cursor(which, |cursor, _| {
             cursor
@@ -78,7 +83,7 @@ impl ConsumerActivity {
         Ok(page)
     }
 
-    /// Never returns.
+    /// Sends recent poll times to the followers, at most once per `NOTICE_INTERVAL`. Never returns.
     pub(crate) async fn notify_followers(&self) {
         loop {
             self.has_seen.notified().await;
@@ -106,7 +111,8 @@ impl ConsumerActivity {
         join_all(requests).await;
     }
 
-    /// The consumers of a cursor with leases are nodes, whose idle time no client sees.
+    /// Returns the empty polls since `since_ms`. Omits cursors with leases: their consumers are nodes, whose idle time
+    /// no client sees.
     fn seen_since(&self, since_ms: i64) -> Vec<ConsumerSeen> {
         let mut recent = Vec::new();
         for ((cursor, consumer), at_ms) in self.seen_ms.lock().iter() {
@@ -118,6 +124,7 @@ impl ConsumerActivity {
         recent
     }
 
+    /// On a follower, merges the poll times that the leader has sent.
     pub(crate) fn note_seen(&self, notice: Vec<ConsumerSeen>) {
         let mut seen_ms = self.lock_bounded();
         for ConsumerSeen { cursor, consumer, at_ms } in notice {

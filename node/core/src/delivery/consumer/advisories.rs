@@ -1,5 +1,7 @@
-//! What happens to consumers, for the room that announces it. A leader hands its own advisories to this node's
-//! listener. Invariant: an advisory is made at most once; that of a pause's end is lost with its leader.
+//! Consumer events that the module `subjects` publishes as JetStream advisories. The leader of a log passes its
+//! advisories to the listener on its own node.
+//!
+//! Invariant: an advisory is produced at most once. The advisory for the end of a pause is lost if the leader fails.
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -7,7 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::delivery::NamedCursor;
 
-/// The advisories that wait for the listener, each with up to a page of offsets.
+/// The maximum number of advisories queued for the listener. Each may hold up to a page of offsets.
 const WAITING_MAX: usize = 64;
 
 pub struct Advisory {
@@ -16,33 +18,34 @@ pub struct Advisory {
 }
 
 pub enum ConsumerEvent {
-    /// Messages have died, because they were due after their last delivery.
+    /// The messages at `offsets` are dead, because their last permitted delivery was not acknowledged in time.
     Exhausted {
         offsets: Vec<i64>,
         delivery_limit: u64,
     },
     Terminated(Vec<Termination>),
-    /// A pause has begun, changed or ended.
+    /// The consumer's pause has begun, changed or ended.
     Pause {
         until_ms: Option<i64>,
     },
 }
 
-/// A delivery whose consumer has given up on its message.
+/// A delivery that the client has terminated (JetStream `+TERM`), so that the message is not delivered again.
 pub struct Termination {
     pub offset: i64,
-    /// Which delivery of its message this is, and which of its cursor.
+    /// How often the message has been delivered, including this delivery.
     pub deliveries: u64,
+    /// The number of this delivery among all deliveries of the cursor (JetStream's consumer sequence).
     pub sequence: u64,
     pub reason: String,
 }
 
-/// Where the leaders on this node send their advisories. Cheap to clone.
+/// The channel to which the log leaders on this node send their advisories. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct AdvisoryListener(Arc<Mutex<Option<mpsc::Sender<Advisory>>>>);
 
 impl AdvisoryListener {
-    /// The advisories of the logs that are led here. A later listener replaces an earlier one.
+    /// Subscribes to the advisories of all logs that this node leads. Replaces any earlier listener.
     pub(crate) fn listen_for_advisories(&self) -> mpsc::Receiver<Advisory> {
         let (listener, advisories) = mpsc::channel(WAITING_MAX);
         *self.0.lock() = Some(listener);

@@ -1,5 +1,8 @@
-//! Advances a cursor past the unread records that its filter does not pass. Invariant: filtering makes counts exact and
-//! takes cheap, but no delivery relies on it, since each take applies the filter again.
+//! Advances a cursor past the unread records that it will never deliver: records that do not match its subject filter,
+//! transaction markers and aborted records.
+//!
+//! Invariant: filtering ahead makes counts exact and takes cheap, but no delivery relies on it, because each take
+//! applies the filter again.
 mod count;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,16 +22,16 @@ use crate::delivery::subject_index::SubjectIndex;
 use crate::delivery::{ServedLog, StreamEntry};
 use crate::rpc::streams::CallError;
 
-/// How long one call filters. The gateway's next attempt goes on.
+/// How long the leader filters for one request. The gateway's retry continues from the position reached.
 pub(super) const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Applies the filters of one log's cursors, and remembers how far each filter has come.
+/// Applies the subject filters of one log's cursors, and remembers how far each filter has advanced.
 pub(crate) struct CursorFilters {
     log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
-    /// The offset below which all unread messages pass a cursor's filter.
+    /// Each cursor's filter position: all unread messages below this offset are known to match.
     filtered: Mutex<BTreeMap<CursorRef, i64>>,
-    /// What reports have counted beyond that offset.
+    /// For each cursor, the matches that reports have counted beyond the filter position.
     counted: Mutex<BTreeMap<CursorRef, count::Counted>>,
 }
 
@@ -37,7 +40,7 @@ impl CursorFilters {
         Self { log, index, filtered: Mutex::default(), counted: Mutex::default() }
     }
 
-    /// The offset below which all unread messages pass the cursor's filter, if the filter has run.
+    /// Returns the offset below which all unread messages match the cursor's filter, or `None` if it has not run yet.
     pub(crate) fn position(&self, which: CursorRef) -> Option<i64> {
         self.filtered.lock().get(&which).copied()
     }
@@ -57,7 +60,7 @@ impl CursorFilters {
         self.counted.lock().clear();
     }
 
-    /// Whether a record passes the cursor's filter.
+    /// Returns whether the record's subject matches one of `patterns`. An empty list matches every record.
     pub(super) fn passes(&self, patterns: &[String], entry: &StreamEntry) -> bool {
         if patterns.is_empty() {
             return true;
@@ -66,8 +69,9 @@ impl CursorFilters {
         patterns.iter().any(|pattern| model::subject::matches(pattern, &subject))
     }
 
-    /// Skips unread records that the cursor's filter does not pass, until more than `wanted` are known to pass or the
-    /// log's present end is reached. Returns that end, which the count of unread messages is true for.
+    /// Skips unread records that do not match the cursor's filter, until more than `wanted` are known to match or the
+    /// log ends. Returns the last stable offset at the start of the call, up to which the caller may count unread
+    /// messages, or `i64::MAX` if the cursor needs no filtering. Fails with `Retry` if work remains at `until`.
     pub(crate) async fn apply_filter(&self, which: CursorRef, wanted: u64, until: Instant) -> Result<i64> {
         let filter = self.log.with_cursor(which, |cursor, machine| {
             needs_filtering(cursor, machine).then(|| (cursor.filter().to_vec(), machine.last_stable_offset()))
@@ -87,12 +91,13 @@ impl CursorFilters {
             }
 
             let mut matches = self.index.matching(&patterns, ranges[0].0..ranges_end, PAGE_MAX, false).await?;
-            // One command skips to the next match, however far that is.
+            // Search on to the next match, so that a single command skips the whole gap.
             while matches.offsets.is_empty() && !matches.rest.is_empty() && Instant::now() < until {
                 matches = self.index.matching(&patterns, matches.rest, PAGE_MAX, false).await?;
             }
             let upto = matches.rest.start.min(ranges_end);
             let skipped = without(&ranges, matches.offsets.into_iter(), upto);
+            // The filter may have been reconfigured during the search.
             if self.log.with_cursor(which, |cursor, _| cursor.filter() != patterns)? {
                 return Err(CallError::Retry);
             }
@@ -104,8 +109,8 @@ impl CursorFilters {
         }
     }
 
-    /// Skips the markers before the first unread record of a cursor that gets aborted records. Otherwise only a take
-    /// would, and a share group without members would lag for ever.
+    /// Skips the transaction markers before the first unread record of a `read_uncommitted` cursor. Otherwise only a
+    /// take would skip them, and a share group without members would show lag forever.
     pub(crate) async fn skip_markers(&self, which: CursorRef) -> Result<()> {
         let filtered = self.position(which).unwrap_or(0);
         let offsets: Vec<i64> = self.log.with_cursor(which, |cursor, machine| {
@@ -116,7 +121,7 @@ impl CursorFilters {
         })?;
         let Some(&last) = offsets.last().filter(|_| offsets[0] >= filtered) else { return Ok(()) };
 
-        // The read ends with the first batch of records.
+        // The limit of one byte ends the read at the first batch of data records.
         let located =
             self.log.context.records().stored_batches(Visibility::Uncommitted, &self.log.local, &offsets, 1).await;
         let located = located.map_err(|_| CallError::Retry)?;
@@ -128,8 +133,9 @@ impl CursorFilters {
         Ok(())
     }
 
-    /// At most how many unread messages pass the cursor's filter, if all below `filtered` do. Counts to the log's end,
-    /// since new messages may have replaced earlier ones, whose keys a listing would lack if it ended here.
+    /// Returns an upper bound on the unread messages that match the cursor's filter, given that all below `filtered`
+    /// match. Counts to the log's current end: new messages may have replaced earlier ones with the same key, and a
+    /// client that lists keys would miss those keys if it stopped early.
     pub(super) async fn unread_matches(&self, which: CursorRef, filtered: i64) -> Result<u64> {
         let (known, first, patterns) = self.log.with_cursor(which, |cursor, machine| {
             let extent = machine.stable_extent();
@@ -144,7 +150,8 @@ impl CursorFilters {
         Ok(known + self.index.count_matching(&patterns, from..i64::MAX).await?)
     }
 
-    /// Keeps the limits of an interest stream whose records apply could not filter, as far as all filters have come.
+    /// Enforces the limits of a stream with interest retention when the state machine could not apply the cursors'
+    /// filters itself. Only the records that all filters have examined count.
     pub(crate) async fn trim_behind_filters(&self) -> Result<()> {
         let filtered = self.filtered.lock().clone();
         let owed = self.log.machine(|machine| machine.stream().owed_trim(&filtered, machine.extent()))?;
@@ -155,20 +162,20 @@ impl CursorFilters {
     }
 }
 
-/// Whether some unread offsets may be no messages for the cursor: markers and aborted records pass no filter, and
-/// neither do they reach a cursor without one. For a cursor that gets aborted records, see `skip_markers`.
+/// Returns whether some unread offsets may hold no message for the cursor. Even a cursor without a subject filter must
+/// skip transaction markers and aborted records. For `read_uncommitted` cursors, see `skip_markers`.
 fn needs_filtering(cursor: &Cursor, machine: &PartitionMachine) -> bool {
     !cursor.filter().is_empty() || (machine.has_transactions() && Visibility::of(cursor) == Visibility::Committed)
 }
 
-/// The parts of ascending ranges that lie below `end` and are none of the ascending offsets.
+/// Returns the parts of `ranges` below `end`, with `offsets` removed. Both inputs must be ascending.
 fn without(ranges: &[(i64, i64)], offsets: impl Iterator<Item = i64>, end: i64) -> Ranges {
     let mut offsets = offsets.peekable();
     let mut left = Vec::new();
     for &(mut from, to) in ranges {
         while let Some(offset) = offsets.next_if(|offset| *offset < to) {
             left.push((from, offset));
-            // An offset before the range is not unread, and neither is what lies between them.
+            // An offset before this range must not move `from` back, because the gap may hold pending messages.
             from = from.max(offset + 1);
         }
         left.push((from, to.min(end)));

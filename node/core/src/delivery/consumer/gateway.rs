@@ -1,5 +1,8 @@
-//! The gateway's side of named cursors. Invariant: a take, a claim and an opening keep one token through all their
-//! repetitions, so that a leader's death leaves no message with a consumer that never saw it.
+//! The gateway's side of named cursors: sends the requests of Redis consumer groups, and those common to all cursors,
+//! to the log's leader. JetStream's requests are in `gateway/pull.rs`.
+//!
+//! Invariant: a request that takes, claims or creates a cursor keeps one token across all retries. A leader failure
+//! therefore leaves no message with a consumer that never saw it.
 pub(crate) mod handover;
 mod pull;
 
@@ -27,7 +30,7 @@ use crate::rpc::streams::{Call, CursorCall, Outcome};
 #[derive(Clone)]
 pub struct ConsumerGateway {
     streams: StreamGateway,
-    /// The places for the takes that are being given back.
+    /// Counts the background releases of unsent messages against `handover::RELEASES_MAX`.
     release_permits: Arc<Semaphore>,
 }
 
@@ -36,13 +39,14 @@ impl ConsumerGateway {
         Self { streams, release_permits: Arc::new(Semaphore::new(handover::RELEASES_MAX)) }
     }
 
-    /// Creates the cursor, unless one of its name exists.
+    /// Creates the cursor. Fails with `StreamRefusal::Exists` if the name is in use.
     pub async fn open(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
         let open = Call::Open { name: cursor.name.clone(), token: rand::random(), from };
         self.streams.change(&cursor.stream, open).await.map(drop)
     }
 
-    /// As [`Self::open`], for a client that takes an existing cursor for its own group.
+    /// Creates a Redis consumer group (XGROUP CREATE). A client takes `Exists` to mean that its group is ready for use,
+    /// so a name that belongs to a cursor with leases is checked as in `check_group`.
     pub async fn open_group(&self, cursor: &Permit<Read, NamedCursor>, from: CursorStart) -> Result<(), StreamError> {
         let opened = self.open(cursor, from).await;
         if opened != Err(StreamError::Refused(StreamRefusal::Exists)) {
@@ -54,12 +58,13 @@ impl ConsumerGateway {
         }
     }
 
-    /// Fails unless the cursor exists, and is a group.
+    /// Fails unless the cursor exists and is a Redis consumer group.
     pub async fn check_group(&self, cursor: &Permit<Describe, NamedCursor>) -> Result<(), StreamError> {
         self.group_view(cursor).await.map(drop)
     }
 
-    /// A group is a cursor without leases.
+    /// Describes a Redis consumer group, which is a cursor without leases. For a cursor with leases, fails if the log's
+    /// kind forbids Redis clients to use such a cursor.
     async fn group_view(&self, cursor: &NamedCursor) -> Result<NamedCursorView, StreamError> {
         let view = self.view_of(cursor).await?;
         if view.rules.leases.is_some() {
@@ -68,37 +73,38 @@ impl ConsumerGateway {
         Ok(view)
     }
 
-    /// Removes the cursor with its pending messages.
+    /// Deletes the cursor and forgets its pending messages.
     pub async fn close(&self, cursor: &Permit<Delete, NamedCursor>) -> Result<(), StreamError> {
         let generation = self.view_of(cursor).await?.generation;
         self.close_generation(cursor, generation).await
     }
 
-    /// As [`Self::close`], if the cursor is a group.
+    /// Deletes the cursor after checking that it is a Redis consumer group (XGROUP DESTROY).
     pub async fn close_group(&self, cursor: &Permit<Delete, NamedCursor>) -> Result<(), StreamError> {
         let generation = self.group_view(cursor).await?.generation;
         self.close_generation(cursor, generation).await
     }
 
-    /// As [`Self::close`], but spares a later cursor of the same name.
+    /// Deletes this generation of the cursor, never a later cursor of the same name. Succeeds if it is already gone.
     pub async fn close_generation(
         &self,
         cursor: &Permit<Delete, NamedCursor>,
         generation: u64,
     ) -> Result<(), StreamError> {
         match self.streams.change(&cursor.stream, cursor.call(CursorCall::Close { generation })).await {
-            // An attempt whose response was lost may have closed it.
+            // An earlier attempt whose response was lost may have deleted the cursor.
             Err(StreamError::Refused(StreamRefusal::NoCursor)) => Ok(()),
             closed => closed.map(drop),
         }
     }
 
-    /// Moves the cursor forward or back. Pending messages stay pending.
+    /// Moves the cursor forward or backward (XGROUP SETID). Pending messages stay pending.
     pub async fn seek_cursor(&self, cursor: &Permit<Read, NamedCursor>, to: CursorStart) -> Result<(), StreamError> {
         self.streams.change(&cursor.stream, cursor.call(CursorCall::Seek(to))).await.map(drop)
     }
 
-    /// Sets rules by name, as [`Rules::set`] takes them. The caller must be allowed to write to a dead-letter topic.
+    /// Changes the cursor's rules. `changes` holds names and values in the form that `Rules::set` accepts. To set a
+    /// dead-letter topic, `caller` needs permission to write to that topic.
     pub async fn configure(
         &self,
         caller: &Caller,
@@ -109,7 +115,7 @@ impl ConsumerGateway {
         self.streams.change(&cursor.stream, cursor.call(CursorCall::Configure(changes))).await.map(drop)
     }
 
-    /// Checks changes of rules as [`Self::configure`] does, and makes them to `rules` alone.
+    /// Validates and authorizes `changes`, and returns `rules` with the changes applied. Does not modify the cursor.
     pub fn with_changes(
         &self,
         caller: &Caller,
@@ -134,8 +140,8 @@ impl ConsumerGateway {
         Ok(rules)
     }
 
-    /// Hands unread messages to a consumer, which is added if it is new. Never waits; the page is empty only if no
-    /// message can be handed out.
+    /// Delivers unread messages to a consumer (XREADGROUP with `>`), and adds the consumer to the group if it is new.
+    /// Does not wait for new messages: the page is empty only if no message can be delivered.
     pub async fn take(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -145,7 +151,8 @@ impl ConsumerGateway {
         self.take_as_waiter(cursor, take, None, handover).await
     }
 
-    /// As [`Self::take`]. With a place, the page is also empty if the messages are dealt to those ahead in the line.
+    /// Delivers unread messages like `take`. With a `waiter`, the consumer joins the cursor's wait queue, and the page
+    /// is also empty if all available messages are allotted to waiters ahead of it.
     pub async fn take_as_waiter(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -163,6 +170,7 @@ impl ConsumerGateway {
                 (Outcome::Page(packed), parts) => Page::unpack(packed, &parts),
                 (other, _) => return Err(unexpected(&other)),
             };
+            // An empty page with `left > 0` is the leader's request to retry at once.
             if !page.entries.is_empty() || page.left == 0 {
                 if let Some(waiter) = waiter {
                     waiter.end_take(page.entries.len());
@@ -172,7 +180,7 @@ impl ConsumerGateway {
         }
     }
 
-    /// Acknowledges messages, whoever owns them, and returns how many were pending.
+    /// Acknowledges messages regardless of their owner (XACK), and returns how many of them were pending.
     pub async fn accept(&self, cursor: &Permit<Read, NamedCursor>, ids: &[Id]) -> Result<u64, StreamError> {
         let mut accepted = 0;
         for some in ids.chunks(PAGE_MAX) {
@@ -181,8 +189,8 @@ impl ConsumerGateway {
         Ok(accepted)
     }
 
-    /// Gives pending messages to a consumer; [`StreamGateway::fetch`] has their records. Also returns the id at which
-    /// a scan goes on, unless it has reached the last pending message.
+    /// Transfers pending messages to a consumer (XCLAIM, XAUTOCLAIM). Read their records with `StreamGateway::fetch`.
+    /// The returned id is where a scan continues; it is `None` after the last pending message and for a claim by ids.
     pub async fn claim(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -197,11 +205,12 @@ impl ConsumerGateway {
         };
 
         let mut all = Claimed::default();
-        let mut goes_on = None;
+        let mut next_id = None;
         for of in parts {
             let token = rand::random();
             let part = ClaimRequest { consumer: claim.consumer.clone(), of, terms: claim.terms };
             let call = CursorCall::Claim { claim: part, token };
+            // Only a claim that increments the delivery count is released if its messages are not sent.
             let (outcome, _) = match claim.terms.count {
                 Count::Add => handover.call(cursor, token, call).await?,
                 Count::Keep | Count::Set(_) => self.streams.call(&cursor.stream, cursor.call(call)).await?,
@@ -210,16 +219,16 @@ impl ConsumerGateway {
                 Outcome::Claimed(claimed, next) => {
                     all.messages.extend(claimed.messages);
                     all.dropped.extend(claimed.dropped);
-                    goes_on = next;
+                    next_id = next;
                 }
                 other => return Err(unexpected(&other)),
             }
         }
-        Ok((all, goes_on))
+        Ok((all, next_id))
     }
 
-    /// Gives a consumer the pending messages that have been idle longest, and for `min_idle_ms` at least.
-    /// [`StreamGateway::fetch`] has their records.
+    /// Transfers to a consumer the pending messages that have been idle longest, and for at least `min_idle_ms`
+    /// (XREADGROUP with CLAIM). Read their records with `StreamGateway::fetch`.
     pub async fn claim_idle(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -235,7 +244,7 @@ impl ConsumerGateway {
                 .await?
                 .0
             {
-                // Another consumer has won these messages, and further ones may be idle.
+                // Another consumer claimed the selected messages first. Retry, because more messages may be idle.
                 Outcome::IdleClaimed(claim) if claim.messages.is_empty() && claim.wait_ms == 0 => {}
                 Outcome::IdleClaimed(claim) => return Ok(claim),
                 other => return Err(unexpected(&other)),
@@ -243,28 +252,31 @@ impl ConsumerGateway {
         }
     }
 
-    /// Waits until a claim may find more than the `last`, and the log has a leader. Writes nothing; cancel safe.
+    /// Waits until `claim_idle` is worth repeating after the result `last`, and until the log has a leader. Writes
+    /// nothing to the log and is cancel safe.
     pub async fn wait_idle(&self, cursor: &Permit<Read, NamedCursor>, last: &IdleClaim) -> Result<(), StreamError> {
         sleep(Duration::from_millis(last.wait_ms)).await;
         Box::pin(self.streams.wait_for(&cursor.stream, Call::Describe)).await
     }
 
-    /// Makes up to `count` dead messages unread again, in this cursor alone, and returns their number.
+    /// Marks up to `count` dead messages as unread again, and returns their number. Other cursors are not affected.
     pub async fn revive(&self, cursor: &Permit<Read, NamedCursor>, count: u64) -> Result<u64, StreamError> {
         self.streams.change(&cursor.stream, cursor.call(CursorCall::Revive(count))).await
     }
 
-    /// Returns whether the consumer is new.
+    /// Adds a consumer to the group (XGROUP CREATECONSUMER). Returns false if the consumer already exists.
     pub async fn add_consumer(&self, cursor: &Permit<Read, NamedCursor>, name: &str) -> Result<bool, StreamError> {
         Ok(self.streams.change(&cursor.stream, cursor.call(CursorCall::AddConsumer(name.to_owned()))).await? > 0)
     }
 
-    /// Returns how many messages the consumer owned. They are pending no more.
+    /// Removes a consumer (XGROUP DELCONSUMER), and returns how many messages it owned. Those messages stop being
+    /// pending.
     pub async fn remove_consumer(&self, cursor: &Permit<Read, NamedCursor>, name: &str) -> Result<u64, StreamError> {
         self.streams.change(&cursor.stream, cursor.call(CursorCall::RemoveConsumer(name.to_owned()))).await
     }
 
-    /// All cursors and readers of a log, by name. The caller shows those that its client may see.
+    /// Lists all named cursors and readers of a log, sorted by name. The caller must omit those that its client is not
+    /// allowed to see.
     pub async fn cursors_of(
         &self,
         stream: &Permit<Describe, StreamHandle>,
@@ -300,7 +312,7 @@ impl ConsumerGateway {
         }
     }
 
-    /// By name.
+    /// Lists the cursor's consumers, sorted by name (XINFO CONSUMERS).
     pub async fn consumers_of(&self, cursor: &Permit<Describe, NamedCursor>) -> Result<Vec<ConsumerView>, StreamError> {
         let mut all: Vec<ConsumerView> = Vec::new();
         loop {
@@ -315,7 +327,7 @@ impl ConsumerGateway {
         }
     }
 
-    /// The pending messages that match, by id.
+    /// Lists the pending messages that match `query`, sorted by id (XPENDING).
     pub async fn pending(
         &self,
         cursor: &Permit<Describe, NamedCursor>,

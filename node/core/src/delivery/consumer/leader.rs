@@ -1,5 +1,7 @@
-//! Answers the calls for one named cursor of a log that is led here. Invariant: a call that would change nothing
-//! writes nothing, so a polled log can sleep; a majority confirms the leader instead.
+//! The leader's side of named cursors: finds the cursor that a request names, and dispatches the request.
+//!
+//! Invariant: a request that would change nothing writes nothing, so a polled log can sleep. A quorum confirms the
+//! leader instead, so that a deposed leader does not respond from stale state.
 mod acknowledge;
 mod allotment;
 mod claim;
@@ -36,7 +38,7 @@ use crate::delivery::subject_index::SubjectIndex;
 use crate::delivery::wait_queue::leader::WaitQueues;
 use crate::rpc::streams::{CursorCall, Outcome};
 
-/// Serves the named cursors of one log. Its state is a cache, which the next leader can do without.
+/// Serves the named cursors of one log on its leader. All state here is a cache that a new leader does not need.
 pub(crate) struct ConsumerLeader {
     log: Arc<ServedLog>,
     stream: Arc<StreamLeader>,
@@ -45,9 +47,10 @@ pub(crate) struct ConsumerLeader {
     filters: CursorFilters,
     activity: ConsumerActivity,
     usage: Mutex<CursorUsage>,
-    /// The cursors whose last take was refused for want of room, each with its number of pending messages then.
+    /// The cursors whose last take was rejected with `CursorFull` or `LogFull`, each with its pending count at that
+    /// time.
     full: Mutex<BTreeMap<CursorRef, usize>>,
-    /// The ends of the pauses that the last round of maintenance has found, in ms since 1970.
+    /// When each paused cursor resumes (Unix time in ms), as of the last maintenance round.
     pauses: Mutex<BTreeMap<CursorRef, i64>>,
 }
 
@@ -80,6 +83,7 @@ impl ConsumerLeader {
         &self.activity
     }
 
+    /// Serves one request for the cursor called `name`. Returns the response and the record batches attached to it.
     pub(crate) async fn serve_cursor(&self, name: &str, call: CursorCall) -> Result<(Outcome, Vec<Bytes>)> {
         let which = self.cursor_for(name, &call).await?;
         let change = |change| self.log.change(Command::Change(which, change));
@@ -146,6 +150,7 @@ impl ConsumerLeader {
         Ok((outcome, Vec::new()))
     }
 
+    /// Looks up a cursor. Confirms leadership before reporting `NoCursor`, because a newer leader may have created it.
     async fn find(&self, name: &str) -> Result<CursorRef> {
         let find = |machine: &PartitionMachine| machine.stream().cursor(name).map(|(which, _)| which);
         match self.log.machine(find)? {
@@ -154,14 +159,15 @@ impl ConsumerLeader {
         }
     }
 
-    /// Finds the cursor that a call is for. A group's call does not reach a cursor with leases, and a JetStream
-    /// consumer's not that of a share group.
+    /// Finds the cursor for a request and checks its kind. Rejects a Redis group's request for a cursor with leases,
+    /// and a JetStream consumer's request for the cursor of a share group.
     async fn cursor_for(&self, name: &str, call: &CursorCall) -> Result<CursorRef> {
         if matches!(call, CursorCall::Describe | CursorCall::Consumers { .. } | CursorCall::Pending(_)) {
             self.log.confirm().await?;
         }
         let which = self.find(name).await?;
-        // Each command names this generation, so none reaches a cursor that gets the name meanwhile.
+        // These checks stay valid until the commit: each command carries the generation in `which`, so it cannot reach
+        // another cursor that takes the name in the meantime.
         if call.is_for_group() && self.log.with_cursor(which, |cursor, _| cursor.leases().is_some())? {
             self.log.confirm().await?;
             return Err(StreamRefusal::Exists.into());
@@ -179,22 +185,25 @@ impl ConsumerLeader {
         closed
     }
 
-    /// For a change that may make messages unread which the cursor's filter has not seen.
+    /// Commits `change` and restarts the cursor's filter, because the change may leave unread messages that the filter
+    /// has not examined.
     async fn change_and_refilter(&self, which: CursorRef, change: Change) -> Result<Outcome> {
         let changed = self.log.change(Command::Change(which, change)).await;
         self.filters.forget_position(which);
         changed
     }
 
-    /// Until the commit, an empty take notes its consumer again.
+    /// Removes a consumer from its group. The consumer's poll time is forgotten only after the commit, because until
+    /// then an empty take would record the time again.
     async fn remove_consumer(&self, which: CursorRef, consumer: String) -> Result<Outcome> {
         let removed = self.log.change(Command::Change(which, Change::RemoveConsumer(consumer.clone()))).await;
         self.activity.forget_consumer(which, consumer);
         removed
     }
 
-    /// Notes whether a take has found its cursor full. Only apply knows all that counts against the bound.
-    fn note_room(&self, which: CursorRef, reply: &std::result::Result<Reply, StreamRefusal>) {
+    /// Records whether a take was rejected because its cursor or log is full. Relies on the state machine's `reply`,
+    /// because only the state machine knows everything that counts against the limit.
+    fn note_fullness(&self, which: CursorRef, reply: &std::result::Result<Reply, StreamRefusal>) {
         if !matches!(reply, Err(StreamRefusal::CursorFull | StreamRefusal::LogFull)) {
             self.full.lock().remove(&which);
             return;
@@ -203,19 +212,20 @@ impl ConsumerLeader {
         let pending =
             self.log.local.raft().partition(|machine| machine.stream().cursor_at(which).map(Cursor::owned_count));
         let mut full = self.full.lock();
-        // Closed cursors leave their entries behind.
+        // Closing a cursor does not remove its entry, so the map's size must be limited here.
         if full.len() > NAMED_CURSORS_MAX {
             full.clear();
         }
         full.insert(which, pending.flatten().unwrap_or_default());
     }
 
-    /// The cursors that were full at their last take, each with its number of pending messages then.
+    /// Returns the cursors that were full at their last take, each with its number of pending messages at that time.
     pub(crate) fn full_cursors(&self) -> BTreeMap<CursorRef, usize> {
         self.full.lock().clone()
     }
 
-    /// The cursors with leases, and all of a log with transactions. What the leader has cached of others is dropped.
+    /// Returns the cursors that need background maintenance: those with leases, or all if the log has transactions.
+    /// Also drops the cached usage and filter state of every other cursor.
     pub(crate) fn maintained(&self) -> Vec<CursorRef> {
         let maintained = self.log.machine(|machine| {
             let all = machine.stream().cursors();
@@ -229,7 +239,7 @@ impl ConsumerLeader {
         maintained
     }
 
-    /// Forgets all but the times of consumers, which hold in any term.
+    /// Clears the cached state when leadership changes. Keeps the consumers' poll times, which are valid in any term.
     pub(crate) fn reset_cache(&self) {
         self.filters.clear();
         *self.usage.lock() = CursorUsage::default();
@@ -238,7 +248,8 @@ impl ConsumerLeader {
     }
 }
 
-/// These calls would deliver, settle or set rules behind the back of a share group's members.
+/// Returns whether `call` is forbidden on a share group's cursor, because it would deliver messages, settle them or
+/// change rules without the knowledge of the group's members.
 fn is_closed_to_share_groups(call: &CursorCall) -> bool {
     use CursorCall::{Claim, Configure, Pause, Pull, PullOrWait, Seek, Settle, SettleGeneration, Skip};
     matches!(call, Pull { .. } | PullOrWait { .. } | Claim { .. } | Settle(_) | SettleGeneration { .. })

@@ -1,6 +1,8 @@
-//! The leases of the messages that one connection has got and not settled. The gateway renews them while a quota keeps
-//! the connection from being read, since the acknowledgements wait in the socket.
-//! Invariant: this is only a hint. A message that is missing here comes again when its lease ends.
+//! Renews the leases of the JetStream messages that one connection has received and not acknowledged. While a quota
+//! stops the gateway from reading the connection, the client's acknowledgements wait in the socket, and the messages
+//! would otherwise be redelivered.
+//!
+//! Invariant: tracking is best effort. A message that is missing here is redelivered when its lease ends.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +16,19 @@ use super::gateway::ConsumerGateway;
 use crate::access::{Permit, Read};
 use crate::delivery::{Leased, NamedCursor, Page};
 
-/// The most leases that are renewed for one connection.
+/// The maximum number of leases that are tracked and renewed for one connection.
 const HELD_MAX: usize = 16_384;
 const RENEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// A log without a leader delays the connection, and the renewals in other logs, by at most this time.
+/// Limits how long a log without a leader can delay the connection and the renewals in other logs.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The leases of one connection's unacknowledged messages, which the gateway renews while it throttles the connection.
 #[derive(Default)]
 pub struct HeldLeases(watch::Sender<State>);
 
 #[derive(Default)]
 struct State {
-    /// By the name that the client's acknowledgements give the cursor, and by offset.
+    /// The leases, keyed by the cursor's name as it appears in the client's acknowledgements, and by offset.
     held: BTreeMap<(Arc<str>, i64), Held>,
     renew_at: Option<Instant>,
 }
@@ -43,7 +46,7 @@ impl State {
         self.held.retain(|_, held| held.since.elapsed() < held.lasts);
     }
 
-    /// Plans a renewal after a third of a lease that begins now.
+    /// Schedules a renewal after a third of the lease duration `lasts`, unless an earlier renewal is scheduled.
     fn plan(&mut self, lasts: Duration) {
         let at = Instant::now() + (lasts / 3).max(RENEW_INTERVAL_MIN);
         self.renew_at = Some(self.renew_at.map_or(at, |planned| planned.min(at)));
@@ -51,7 +54,8 @@ impl State {
 }
 
 impl HeldLeases {
-    /// Notes what a pull has got from a cursor with these `leases`.
+    /// Starts tracking the messages that a pull has returned. `leases` holds the cursor's lease settings, and `name`
+    /// must be the name that `note_receipts` will get for this cursor.
     pub fn note(&self, name: &str, cursor: &Permit<Read, NamedCursor>, leases: &Leases, page: &Page, leased: &Leased) {
         let name: Arc<str> = name.into();
         let cursor = Arc::new(cursor.clone());
@@ -70,7 +74,8 @@ impl HeldLeases {
         });
     }
 
-    /// Follows the client's own verdicts. A renewal must not undo the delay of a release.
+    /// Applies the client's own acknowledgements to the tracked leases. A released message (`-NAK`) is forgotten too,
+    /// because a renewal would overwrite the redelivery delay that the client asked for.
     pub fn note_receipts(&self, name: &str, receipts: &[Receipt]) {
         let name: Arc<str> = name.into();
         self.0.send_modify(|state| {
@@ -88,7 +93,7 @@ impl HeldLeases {
         });
     }
 
-    /// Waits until it is time for [`Self::renew`]. Cancel safe.
+    /// Waits until the caller should call `renew`. Cancel safe.
     pub async fn due(&self) {
         let mut changes = self.0.subscribe();
         loop {
@@ -101,7 +106,7 @@ impl HeldLeases {
         }
     }
 
-    /// Begins anew all leases that have not ended.
+    /// Asks the leaders to restart all tracked leases that have not ended, and schedules the next renewal.
     pub async fn renew(&self, gateway: &ConsumerGateway) {
         let mut renewals = BTreeMap::new();
         self.0.send_modify(|state| {

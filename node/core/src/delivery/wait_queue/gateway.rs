@@ -1,5 +1,7 @@
-//! The places that this node's consumers have in the lines of named cursors. A take gets the place at the leader, and
-//! one call for each cursor waits for the turns of all. Below storage level 5 the consumers line up in this node alone.
+//! The gateway's side of wait queues: tracks this node's waiters and receives their wake-ups.
+//!
+//! A take registers its waiter with the leader. One long poll per cursor then fetches the wake-ups of all waiters on
+//! this node. Below storage level 5 the leader may not support wait queues, so consumers queue only within this node.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -17,12 +19,13 @@ use crate::delivery::{NamedCursor, ReadWatermark};
 use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, CursorCall, Outcome, WaiterId};
 
-/// After this time the next call names all waiting places, so that the leader keeps them.
+/// How often a long poll lists all of this node's blocked waiters, so that the leader does not expire them.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Identifies a cursor by the Raft group of its log and by its name.
 type Key = (GroupId, String);
 
-/// Lets this node's consumers wait for their turn at a named cursor. Cheap to clone.
+/// Lets this node's consumers wait for messages of a named cursor. Cheap to clone.
 #[derive(Clone)]
 pub struct WaitQueueGateway(Arc<Inner>);
 
@@ -32,25 +35,29 @@ struct Inner {
     queues: Mutex<BTreeMap<Key, LocalQueue>>,
 }
 
+/// This node's waiters for one cursor.
 #[derive(Default)]
 struct LocalQueue {
-    /// By number.
+    /// The waiters, keyed by `WaiterId::number`.
     waiters: BTreeMap<u64, Arc<State>>,
-    /// A task asks the leader for turns.
-    is_followed: bool,
-    /// Below level 5, the consumer that holds this fair lock asks the leader.
+    /// Whether a `poll_wake_ups` task is running for the cursor.
+    is_polling: bool,
+    /// Orders the consumers below storage level 5: only the holder of this fair lock polls the leader.
     first: Arc<tokio::sync::Mutex<()>>,
 }
 
+/// The state that a `Waiter` shares with the task that polls for wake-ups.
 struct State {
     id: WaiterId,
-    /// 0 while the leader has no such place.
+    /// The number of messages that the consumer still wants, or 0 while the waiter is not in the leader's queue.
     wanted: AtomicUsize,
-    /// Has a receiver while the consumer waits.
+    /// Whether a wake-up has arrived since the last take began. The channel has a receiver only while the consumer is
+    /// blocked in `await_wake_up`.
     is_woken: watch::Sender<bool>,
 }
 
-/// A consumer's place in the line of a cursor, for all takes of one request. Dropping it passes its turn on.
+/// A consumer's entry in the wait queue of a cursor, used for all takes of one client request. Dropping the waiter
+/// passes its wake-up and its allotment to other consumers.
 pub struct Waiter {
     gateway: WaitQueueGateway,
     cursor: NamedCursor,
@@ -62,11 +69,12 @@ fn key(cursor: &NamedCursor) -> Key {
 }
 
 impl LocalQueue {
+    /// Returns the waiters that are blocked in `await_wake_up` and have not been woken yet.
     fn waiting(&self) -> impl Iterator<Item = &Arc<State>> {
         self.waiters.values().filter(|waiter| waiter.is_woken.receiver_count() > 0 && !*waiter.is_woken.borrow())
     }
 
-    /// Returns the numbers that have no place.
+    /// Wakes the waiters with these numbers. Returns the numbers whose waiter has already been dropped.
     fn wake(&self, mut numbers: Vec<u64>) -> Vec<u64> {
         for waiter in numbers.iter().filter_map(|number| self.waiters.get(number)) {
             waiter.is_woken.send_replace(true);
@@ -77,12 +85,14 @@ impl LocalQueue {
 }
 
 impl Waiter {
-    /// Whether the leader shares messages among the places of all nodes. Otherwise the fastest take wins.
+    /// Returns whether the leader divides messages among the waiters of all nodes, which requires storage level 5.
+    /// Otherwise the fastest take gets the messages.
     pub fn gets_allotments(&self) -> bool {
         self.gateway.0.streams.context().image.borrow().require(Level::V5).is_ok()
     }
 
-    /// The ticket for a take of `count` messages, which uses the turn. `None` if the leader may know no line.
+    /// Consumes any wake-up before a take of `count` messages, and returns the id to send with the take. Returns `None`
+    /// if the leader may not support wait queues.
     pub(crate) fn begin_take(&self, count: usize) -> Option<WaiterId> {
         if !self.gets_allotments() {
             return None;
@@ -92,13 +102,16 @@ impl Waiter {
         Some(self.state.id)
     }
 
+    /// Records that a take has returned `taken` messages. Mirrors the leader's decision whether the waiter stays
+    /// queued.
     pub(crate) fn end_take(&self, taken: usize) {
         let rest = self.state.wanted.load(Ordering::Relaxed).saturating_sub(taken);
         let stays = taken == 0 || self.state.id.wants_rest;
         self.state.wanted.store(if stays { rest } else { 0 }, Ordering::Relaxed);
     }
 
-    /// Passes the turn and the share on to other consumers. The next take joins the line again.
+    /// Leaves the wait queue, so that other consumers get this waiter's wake-up and allotment. The waiter's next take
+    /// joins the queue again.
     pub fn leave(&self) {
         let was_woken = self.state.is_woken.send_replace(false);
         if self.state.wanted.swap(0, Ordering::Relaxed) > 0 || was_woken {
@@ -119,7 +132,8 @@ impl WaitQueueGateway {
         Self(Arc::new(Inner { streams, last_number: AtomicU64::new(0), queues: Mutex::default() }))
     }
 
-    /// A place for a consumer that will wait if it finds too little. Unless it `wants_rest`, any message ends its wait.
+    /// Creates a waiter for a client request that blocks if it finds too few messages. With `wants_rest`, the waiter
+    /// stays queued until it has its full count. Otherwise the first message ends the wait.
     pub fn new_waiter(&self, cursor: &NamedCursor, wants_rest: bool) -> Waiter {
         let number = self.0.last_number.fetch_add(1, Ordering::Relaxed);
         let id = WaiterId { gateway: self.0.streams.context().session(), number, wants_rest };
@@ -128,8 +142,9 @@ impl WaitQueueGateway {
         Waiter { gateway: self.clone(), cursor: cursor.clone(), state }
     }
 
-    /// Waits, through any elections, until the place's next take may find more than its last, which has `seen` the log.
-    /// Also ends once the cursor or its log is gone. Writes nothing; cancel safe.
+    /// Waits, across leader elections, until the waiter's next take may find messages, or until the cursor or its log
+    /// is deleted. `seen` is the log's position at the previous take, and is used only below storage level 5. Writes
+    /// nothing to the log and is cancel safe.
     pub async fn await_wake_up(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -148,37 +163,38 @@ impl WaitQueueGateway {
         }
 
         waiter.state.wanted.fetch_max(1, Ordering::Relaxed);
-        if !self.with_queue(&waiter.cursor, |queue| std::mem::replace(&mut queue.is_followed, true)) {
+        if !self.with_queue(&waiter.cursor, |queue| std::mem::replace(&mut queue.is_polling, true)) {
             self.0.streams.context().work("turns of a cursor", self.clone().poll_wake_ups(waiter.cursor.clone()));
         }
         let _the_waiter_has_the_sender = is_woken.wait_for(|is_woken| *is_woken).await.is_ok();
         Ok(())
     }
 
-    /// How many consumers of this node wait for the cursor.
+    /// Returns how many consumers on this node are blocked waiting for messages of the cursor.
     pub(crate) fn waiting(&self, cursor: &NamedCursor) -> usize {
         self.with_queue(cursor, |queue| queue.waiting().count())
     }
 
+    /// Runs `change` on the cursor's local queue, which is created on demand and dropped when unused.
     fn with_queue<R>(&self, cursor: &NamedCursor, change: impl FnOnce(&mut LocalQueue) -> R) -> R {
         let key = key(cursor);
         let mut all = self.0.queues.lock();
         let mut queue = all.remove(&key).unwrap_or_default();
         let result = change(&mut queue);
-        if queue.is_followed || !queue.waiters.is_empty() {
+        if queue.is_polling || !queue.waiters.is_empty() {
             all.insert(key, queue);
         }
         result
     }
 
-    /// Asks the leader for turns, for as long as a place waits.
+    /// Long-polls the leader for the cursor's wake-ups until no consumer on this node is waiting.
     async fn poll_wake_ups(self, cursor: NamedCursor) {
         let mut renewed: Option<Instant> = None;
         loop {
             let renews = renewed.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL);
             let waiters = self.with_queue(&cursor, |queue| {
                 let is_waited_for = queue.waiting().next().is_some();
-                queue.is_followed = is_waited_for;
+                queue.is_polling = is_waited_for;
                 let named = queue.waiting().take(if renews { usize::MAX } else { 0 });
                 let named = named.map(|waiter| (waiter.id, waiter.wanted.load(Ordering::Relaxed).max(1)));
                 is_waited_for.then(|| named.collect::<Vec<_>>())
@@ -192,10 +208,10 @@ impl WaitQueueGateway {
             let wake_ups = match self.0.streams.call(&cursor.stream, call).await {
                 Ok((Outcome::WakeUps(wake_ups), _)) => wake_ups,
                 Err(StreamError::Unavailable(_)) => Vec::new(),
-                // Each consumer learns from its own take what is wrong.
+                // On any other outcome, wake all waiters, so that each consumer gets the error from its own take.
                 _ => self.with_queue(&cursor, |queue| queue.waiters.keys().copied().collect()),
             };
-            // The leader may be new.
+            // An empty response may come from a new leader that does not know the waiters, so list them again.
             if wake_ups.is_empty() {
                 renewed = None;
             }
@@ -206,7 +222,8 @@ impl WaitQueueGateway {
         }
     }
 
-    /// Tries once, since the places lapse anyway.
+    /// Asks the leader, in the background, to remove these waiters. One attempt is enough, because the leader also
+    /// expires waiters that are not renewed.
     fn remove_waiters(&self, cursor: &NamedCursor, numbers: Vec<u64>) {
         let context = self.0.streams.context();
         let group = cursor.stream.group();

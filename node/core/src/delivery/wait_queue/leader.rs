@@ -1,5 +1,7 @@
-//! The lines of a log's named cursors. Only a cursor for which a consumer waits has one.
-//! Invariant: a share only bounds a take. No message depends on the line, so the next leader begins without it.
+//! The leader's side of the wait queues of one log. A cursor has a queue only while it has waiters.
+//!
+//! Invariant: an allotment only limits the size of a take. No message depends on a wait queue, so a new leader can
+//! start without the queues.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,20 +19,21 @@ use crate::delivery::proposals::{QueuedTake, Result};
 use crate::delivery::served_log::{POLL_TIMEOUT, ServedLog, extent_of};
 use crate::rpc::streams::{CallError, Outcome, WaiterId};
 
-/// The most messages that a deal counts one by one.
+/// Limits how many available messages one allocation counts individually, however many the waiters want.
 const COUNTED_MAX: usize = 16 * PAGE_MAX;
 
-/// The wait queues of one log on its leader. Gives each take its share, and tells gateways of their places' turns.
+/// The wait queues of one log on its leader. Gives each take its allotment, and reports wake-ups to the gateways.
 pub(crate) struct WaitQueues {
     log: Arc<ServedLog>,
     state: Mutex<State>,
-    /// Marked when a place may have got a turn, or may need one.
+    /// Signals the open long polls that a waiter may have been woken, or may need a wake-up.
     changes: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct State {
     queues: BTreeMap<CursorRef, WaitQueue>,
+    /// When expired waiters were last removed from all queues.
     swept: Option<Instant>,
 }
 
@@ -39,8 +42,8 @@ impl WaitQueues {
         Self { log, state: Mutex::default(), changes: watch::Sender::default() }
     }
 
-    /// Lowers the share of each take to what the cursor's line leaves for it. Returns false if the line has nothing
-    /// to deal, and the takes keep their counts. `supply` counts the cursor's messages, given how many are wanted.
+    /// Lowers the allotment of each take to its fair part of the cursor's available messages. `supply` counts those
+    /// messages, given the total number wanted. Returns false, and leaves the takes unchanged, if the count is zero.
     pub(crate) fn allocate(
         &self,
         which: CursorRef,
@@ -58,7 +61,8 @@ impl WaitQueues {
         if has_waiters || queued > 0 {
             self.changes.send_replace(());
         }
-        // Without a supply the plan still looks, since the filter may be unable to go on.
+        // With a supply of zero the takes keep their allotments, so that the planner still reads the log. The supply
+        // omits records that the cursor's filter has not reached, and the filter may be unable to advance.
         if supply.count > 0 {
             for (take, allotment) in takes.iter_mut().zip(allotments) {
                 take.is_capped = allotment < take.allotment.min(supply.count);
@@ -68,6 +72,9 @@ impl WaitQueues {
         Ok(supply.count > 0)
     }
 
+    /// Serves a gateway's long poll. Renews or adds `waiters`, each with the number of messages that it wants, and
+    /// responds with the gateway's woken waiters. The list is empty after `POLL_TIMEOUT`, or if the queue has no waiter
+    /// of this gateway.
     pub(crate) async fn await_wake_ups(
         &self,
         which: CursorRef,
@@ -93,7 +100,8 @@ impl WaitQueues {
                 }
                 (queue.take_wake_ups(gateway), queue.has_waiter_of(gateway), queue.next_expiry())
             });
-            // A gateway without a place may have waiters that the line has lost, and names them in its next call.
+            // If the queue has no waiter of this gateway, the waiters may have been lost. An empty response makes the
+            // gateway list them in its next poll.
             if !wake_ups.is_empty() || !has_waiter || now >= until {
                 return Ok(Outcome::WakeUps(wake_ups));
             }
@@ -110,13 +118,13 @@ impl WaitQueues {
         Err(CallError::Retry)
     }
 
-    /// How many consumers of all nodes wait in the line of a cursor.
+    /// Returns how many consumers, on all nodes, wait for the cursor called `name`.
     pub(crate) fn waiter_count(&self, name: &str) -> usize {
         let which = self.log.machine(|machine| machine.stream().cursor(name).map(|(which, _)| which));
         which.ok().flatten().map_or(0, |which| self.with(which, |queue| queue.waiting()))
     }
 
-    /// Whether the cursor's line has any place.
+    /// Returns whether the cursor's wait queue has any waiter.
     pub(crate) fn is_awaited(&self, which: CursorRef) -> bool {
         self.with(which, |queue| !queue.is_empty())
     }
@@ -126,14 +134,15 @@ impl WaitQueues {
         self.changes.send_replace(());
     }
 
-    /// Puts a take that has got nothing of its share at the front of the line.
+    /// Moves a waiter to the front of the queue after its take has received none of its allotted messages.
     pub(crate) fn put_back(&self, which: CursorRef, waiter_id: WaiterId, wanted: usize) {
         self.with(which, |queue| queue.put_back(waiter_id, wanted, Instant::now()));
     }
 
+    /// Runs `change` on the cursor's wait queue, which is created on demand and dropped when empty.
     fn with<R>(&self, which: CursorRef, change: impl FnOnce(&mut WaitQueue) -> R) -> R {
         let mut state = self.state.lock();
-        // No call comes for the line of a closed cursor.
+        // Sweep all queues periodically, because no request would ever clean up the queue of a closed cursor.
         if state.swept.is_none_or(|at| at.elapsed() >= WAITER_TIMEOUT) {
             let now = Instant::now();
             state.swept = Some(now);
@@ -150,7 +159,8 @@ impl WaitQueues {
     }
 }
 
-/// The log's applied index, if the cursor has unread messages and may hand out more.
+/// Returns the log's applied index if the cursor can deliver unread messages. Returns `None` if the cursor has no
+/// unread messages, is paused, or is at its limit of pending messages.
 fn unread_at(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<u64> {
     let has_unread = cursor.credit() > 0 && cursor.unread(extent_of(cursor, machine)).next().is_some();
     (has_unread && cursor.pause_at(now_ms).is_none()).then_some(machine.applied().0)

@@ -1,6 +1,8 @@
-//! The line of consumers that wait for one named cursor, at all gateways. It deals out counts of messages, never the
-//! messages themselves. Pure: the caller brings the time. Invariant: the shares add up to no more than the last deal
-//! had, and a share that no take uses returns within `WAKE_UP_TIMEOUT`.
+//! The wait queue of one named cursor, with the waiters of all gateways. The queue allocates numbers of messages, never
+//! particular messages. It performs no I/O and reads no clock.
+//!
+//! Invariants: the allotments add up to at most the supply of the last allocation, and an allotment that no take uses
+//! becomes available again within `WAKE_UP_TIMEOUT`.
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -8,56 +10,60 @@ use tokio::time::Instant;
 
 use crate::rpc::streams::WaiterId;
 
-/// A place that has not used its turn for this long leaves the line.
+/// A woken waiter is removed from the queue if its take does not arrive within this time.
 const WAKE_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// So does a place that its gateway has not named for this long.
+/// A waiter is removed from the queue if its gateway does not renew it within this time.
 pub(super) const WAITER_TIMEOUT: Duration = Duration::from_secs(5);
-/// No entry tells an ordered cursor that the node's budget lets it look further ahead; only a take finds out.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a waiter is woken to try for unread messages although the log has not changed. A cursor that is ordered by
+/// key can read further ahead once the node's budget allows. No Raft entry signals that; only a take finds out.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct WaitQueue {
     waiters: VecDeque<QueuedWaiter>,
-    /// The log's applied index at the last deal, and its time. `None` once a share may have returned.
+    /// The log's applied index at the last allocation, and the time of that allocation. Reset to `None` when a waiter
+    /// leaves or expires, because its allotment may be available again.
     allocated: Option<(u64, Instant)>,
 }
 
 struct QueuedWaiter {
-    /// `None` for a take that will not wait. Any such take may use the place.
+    /// `None` for the entry of a non-blocking take. Any later non-blocking take may use such an entry.
     id: Option<WaiterId>,
     wanted: usize,
     allotment: usize,
-    /// Since when the leader expects a take.
+    /// When the waiter was woken. While this is set, the leader expects a take from the waiter.
     woken_at: Option<Instant>,
-    /// The gateway was told of the turn.
+    /// Whether the wake-up has been reported to the waiter's gateway.
     is_told: bool,
-    named: Instant,
-    /// During a deal, the index of the place's take.
+    /// When a take or a long poll last mentioned the waiter.
+    renewed_at: Instant,
+    /// The index of this waiter's take among the `takes` of `allocate`. Set only during that call.
     take: Option<usize>,
 }
 
-/// What a take asks for.
+/// The number of messages that a take requests, and the take's waiter if the consumer is willing to block.
 pub(super) struct Demand {
     pub(super) id: Option<WaiterId>,
     pub(super) count: usize,
 }
 
-/// What a cursor has to hand out.
+/// The messages that a cursor can deliver at the time of an allocation.
 #[derive(Clone, Copy)]
 pub(crate) struct Supply {
     pub(crate) count: usize,
-    /// The log's applied index.
+    /// The log's applied index when the messages were counted.
     pub(crate) applied: u64,
-    /// Each place gets all that it wants before the next gets any, since even shares would cut batches apart.
+    /// Whether each waiter gets its full count before the next gets any. Share groups set this, because even allotments
+    /// would split record batches.
     pub(crate) is_batched: bool,
 }
 
 impl QueuedWaiter {
     fn new(id: Option<WaiterId>, wanted: usize, now: Instant) -> Self {
-        Self { id, wanted, allotment: 0, woken_at: None, is_told: false, named: now, take: None }
+        Self { id, wanted, allotment: 0, woken_at: None, is_told: false, renewed_at: now, take: None }
     }
 
-    /// The place's number, if it belongs to this gateway.
+    /// Returns the waiter's number if the waiter belongs to `gateway`.
     fn number_at(&self, gateway: u64) -> Option<u64> {
         self.id.filter(|id| id.gateway == gateway).map(|id| id.number)
     }
@@ -68,7 +74,7 @@ impl WaitQueue {
         self.waiters.is_empty()
     }
 
-    /// The number of places whose consumers wait.
+    /// Returns the number of blocking consumers. The entries of non-blocking takes do not count.
     pub(super) fn waiting(&self) -> usize {
         self.waiters.iter().filter(|waiter| waiter.id.is_some()).count()
     }
@@ -77,8 +83,9 @@ impl WaitQueue {
         self.waiters.iter().map(|waiter| waiter.wanted).fold(0, usize::saturating_add)
     }
 
-    /// Deals the supply to the line, at whose back the takes without a place stand. Returns the share of each take.
-    /// The other places keep theirs, and get a turn.
+    /// Divides `supply` among all waiters, and returns the allotment of each of `takes`, in order. A take that is not
+    /// queued yet joins at the back. A waiter that gets an allotment but has no take here keeps the allotment and is
+    /// woken.
     pub(super) fn allocate(&mut self, takes: &[Demand], supply: Supply, now: Instant) -> Vec<usize> {
         self.expire(now);
         self.allocated = Some((supply.applied, now));
@@ -105,15 +112,18 @@ impl WaitQueue {
             waiter.wanted -= allotment;
             match waiter.id {
                 Some(id) => waiter.wanted > 0 && (allotment == 0 || id.wants_rest),
-                // The take is repeated. At the back each time, it would never end while messages keep coming.
+                // A non-blocking take is retried if all messages went to other waiters, so it keeps its position. If
+                // each retry joined at the back, the take would never finish while messages keep arriving.
                 None => allotment == 0 && supply.count > 0,
             }
         });
         allotments
     }
 
-    /// Has the effect of giving one message to the first place and moving that to the back, again and again.
+    /// Distributes the supply round-robin, as if the first waiter repeatedly got one message and moved to the back.
+    /// With a batched supply, the first waiter gets its full count instead of one message.
     fn spread(&mut self, supply: Supply) {
+        // Earlier allotments remain valid as far as the supply covers them.
         let mut free = supply.count;
         for waiter in &mut self.waiters {
             waiter.allotment = waiter.allotment.min(free);
@@ -138,19 +148,21 @@ impl WaitQueue {
         }
     }
 
-    /// For a take that has found nothing of its share, since an earlier one has gone on to the end of a batch.
+    /// Moves a waiter to the front of the queue. Used when the waiter's ShareFetch got none of its allotment, because
+    /// an earlier take exceeded its own allotment to reach the end of a record batch.
     pub(super) fn put_back(&mut self, id: WaiterId, wanted: usize, now: Instant) {
         self.waiters.retain(|waiter| waiter.id != Some(id));
         self.waiters.push_front(QueuedWaiter::new(Some(id), wanted, now));
     }
 
-    /// Whether a deal may find unread messages that the last one has not.
+    /// Returns whether a new allocation may find unread messages that the last one did not. `applied` is the log's
+    /// current applied index.
     pub(super) fn is_behind(&self, applied: u64, now: Instant) -> bool {
-        self.allocated.is_none_or(|(then, at)| applied > then || now >= at + LOOK_INTERVAL)
+        self.allocated.is_none_or(|(then, at)| applied > then || now >= at + RECHECK_INTERVAL)
     }
 
-    /// Gives the first place a turn, unless a take is expected anyway. Its take brings the deal, since only a plan
-    /// knows what a filter or an order by key leaves. Returns whether the turn is new.
+    /// Wakes the first waiter unless some waiter is already woken, and returns whether it did. The waiter's take then
+    /// triggers the allocation, because only the planner knows how many messages a filter or key ordering allows.
     pub(super) fn wake_first(&mut self, now: Instant) -> bool {
         if self.next_expiry().is_some() {
             return false;
@@ -160,7 +172,7 @@ impl WaitQueue {
         true
     }
 
-    /// The numbers of the gateway's places that have got a turn since it last asked.
+    /// Returns the numbers of the gateway's waiters whose wake-up has not been reported, and marks them as reported.
     pub(super) fn take_wake_ups(&mut self, gateway: u64) -> Vec<u64> {
         let mut numbers = Vec::new();
         for waiter in self.waiters.iter_mut().filter(|waiter| waiter.woken_at.is_some() && !waiter.is_told) {
@@ -172,12 +184,13 @@ impl WaitQueue {
         numbers
     }
 
-    /// Keeps these places of a gateway, and adds the unknown ones.
+    /// Restarts the timeout of these waiters of `gateway`, and appends those that are not queued. Each id comes with
+    /// the number of messages that the waiter wants.
     pub(super) fn renew(&mut self, gateway: u64, waiters: &[(WaiterId, usize)], now: Instant) {
         let mut unknown: BTreeMap<u64, &(WaiterId, usize)> = waiters.iter().map(|one| (one.0.number, one)).collect();
         for waiter in &mut self.waiters {
             if waiter.number_at(gateway).is_some_and(|number| unknown.remove(&number).is_some()) {
-                waiter.named = now;
+                waiter.renewed_at = now;
             }
         }
         self.waiters.extend(unknown.into_values().map(|&(id, wanted)| QueuedWaiter::new(Some(id), wanted, now)));
@@ -187,13 +200,15 @@ impl WaitQueue {
         self.waiters.iter().any(|waiter| waiter.number_at(gateway).is_some())
     }
 
-    /// The place may be gone already, and its last take may have failed to use its share.
+    /// Removes these waiters of `gateway`. Forces a new allocation even if the waiters are already gone, because their
+    /// last takes may have failed to use their allotments.
     pub(super) fn leave(&mut self, gateway: u64, numbers: &[u64]) {
         self.waiters.retain(|waiter| !waiter.number_at(gateway).is_some_and(|number| numbers.contains(&number)));
         self.allocated = None;
     }
 
-    /// Removes the places whose time is over. A gateway that has not even asked for a turn loses all of its places.
+    /// Removes the waiters that have timed out. A gateway that has not even fetched a wake-up within `WAKE_UP_TIMEOUT`
+    /// loses all of its waiters, so that they do not delay the queue one after another.
     pub(super) fn expire(&mut self, now: Instant) {
         let is_late = |waiter: &QueuedWaiter| waiter.woken_at.is_some_and(|since| now >= since + WAKE_UP_TIMEOUT);
         let untold = self.waiters.iter().filter(|waiter| is_late(waiter) && !waiter.is_told);
@@ -204,14 +219,14 @@ impl WaitQueue {
         let before = self.waiters.len();
         self.waiters.retain(|waiter| {
             let is_silent = waiter.id.is_some_and(|id| silent.contains(&id.gateway));
-            !is_silent && !is_late(waiter) && now < waiter.named + WAITER_TIMEOUT
+            !is_silent && !is_late(waiter) && now < waiter.renewed_at + WAITER_TIMEOUT
         });
         if self.waiters.len() < before {
             self.allocated = None;
         }
     }
 
-    /// When the oldest turn is over.
+    /// Returns when the oldest unused wake-up times out, or `None` if no waiter is woken.
     pub(super) fn next_expiry(&self) -> Option<Instant> {
         self.waiters.iter().filter_map(|waiter| waiter.woken_at).min().map(|since| since + WAKE_UP_TIMEOUT)
     }
@@ -225,7 +240,7 @@ mod tests {
         WaiterId { gateway, number: 1, wants_rest: true }
     }
 
-    /// One place of each of the gateways 0, 1 and 2, which wants so many messages.
+    /// Builds a queue with one waiter for each of the gateways 0, 1 and 2. Waiter `i` wants `wanted[i]` messages.
     fn queue_of(wanted: [usize; 3], now: Instant) -> WaitQueue {
         let mut queue = WaitQueue::default();
         for (gateway, count) in (0..).zip(wanted) {

@@ -1,5 +1,6 @@
-//! Counts the unread messages that pass a cursor's filter, for reports. Writes nothing, so a sleeping log stays asleep.
-//! The counts are remembered, so that a report reads only what has changed, or what the last one had no time for.
+//! Counts the unread messages that match a cursor's filter, for reports. Counting writes nothing, so a sleeping log
+//! stays asleep. Counts are cached in chunks, so a report reads only the chunks that have changed, and the messages
+//! that the previous report had no time for.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -14,29 +15,29 @@ use crate::delivery::proposals::Result;
 use crate::delivery::subject_index::Matches;
 use crate::rpc::streams::CallError;
 
-/// The matches of one stretch, which is counted anew once one of its messages is taken.
+/// The maximum number of matches in one chunk. The whole chunk is counted again when one of its messages is taken.
 const COUNTED_MAX: usize = 32 << 10;
 
-/// What waits for a cursor with a filter.
+/// The backlog of a cursor with a subject filter.
 pub(crate) struct MatchCount {
-    /// The unread messages that are known to pass.
+    /// The number of unread messages that are known to match.
     pub count: u64,
-    /// The unread messages for which there was no time.
+    /// The number of unread messages that were not examined before the time budget ran out.
     pub unfiltered: u64,
-    /// The offset of the oldest message that is pending, or known to pass.
+    /// The offset of the oldest message that is either pending, or unread and known to match.
     pub oldest: Option<i64>,
 }
 
-/// The stretches of a cursor's unread messages that were compared with these patterns, by their first offsets.
+/// The cached counts of one cursor, valid only for the filter `patterns`. Each chunk is keyed by its first offset.
 pub(super) struct Counted {
     patterns: Vec<String>,
     chunks: BTreeMap<i64, CountedChunk>,
 }
 
-/// Some unread messages that follow each other. The count holds for as long as none of them is taken or removed.
+/// The match count for a run of consecutive unread messages. Valid until one of the messages is taken or removed.
 #[derive(Clone, Copy)]
 struct CountedChunk {
-    /// The offset after the last of them.
+    /// The offset after the chunk's last message.
     end: i64,
     unread: u64,
     matched: u64,
@@ -44,7 +45,8 @@ struct CountedChunk {
 }
 
 impl CursorFilters {
-    /// Takes the time of each read from `budget`, and begins none without.
+    /// Counts the backlog of the cursor called `name`. Subtracts the duration of each read from `budget`, and starts no
+    /// further read once the budget is zero.
     pub(crate) async fn count_matches(&self, name: &str, budget: &mut Duration) -> Result<MatchCount> {
         let found = self.log.machine(|machine| {
             let (which, cursor) = machine.stream().cursor(name)?;
@@ -80,6 +82,7 @@ impl CursorFilters {
             self.first_unread(which, 0..filtered)?,
             chunks.values().find_map(|chunk| chunk.first_match),
         ];
+        // Keep the cached chunks that this report did not reach.
         chunks.append(&mut known.split_off(&from));
         self.counted.lock().insert(which, Counted { patterns, chunks });
 
@@ -90,7 +93,8 @@ impl CursorFilters {
         })
     }
 
-    /// The first unread offsets from `from` on that pass the cursor's filter; `None` if all do.
+    /// Returns up to `count` unread offsets, starting at `from`, that match the cursor's filter. Returns `None` if the
+    /// cursor needs no filtering or does not exist.
     pub(crate) async fn peek_matches(&self, name: &str, from: i64, count: usize) -> Result<Option<Vec<i64>>> {
         let found = self.log.machine(|machine| {
             let (which, cursor) =
@@ -107,7 +111,8 @@ impl CursorFilters {
         Ok(Some(offsets))
     }
 
-    /// Counts the unread messages at the beginning of `span`.
+    /// Counts the unread and the matching messages of one chunk, which starts with `span` and may end before `span`
+    /// does.
     async fn read_chunk(&self, which: CursorRef, patterns: &[String], span: Range<i64>) -> Result<CountedChunk> {
         let Matches { mut offsets, rest } = self.index.matching(patterns, span.clone(), COUNTED_MAX, false).await?;
         let end = rest.start.min(span.end);
@@ -140,7 +145,7 @@ impl CursorFilters {
     }
 }
 
-/// The ranges of `span` that are unread and not removed.
+/// Returns the offset ranges within `span` whose records are unread and still in the log.
 fn unread<'a>(
     cursor: &'a Cursor,
     machine: &'a PartitionMachine,
@@ -150,7 +155,8 @@ fn unread<'a>(
     cursor.unread(within).flat_map(move |(from, to)| machine.stream().present(from, to))
 }
 
-/// Joins short stretches, so that their number grows with the pages of a backlog, and not with the reports about it.
+/// Appends the chunk `next`, which starts at offset `first`. Merges short chunks, so that the number of chunks grows
+/// with the size of the backlog and not with the number of reports.
 fn append(chunks: &mut BTreeMap<i64, CountedChunk>, first: i64, next: CountedChunk) {
     if let Some(last) = chunks.values_mut().next_back()
         && last.unread + next.unread <= PAGE_MAX as u64

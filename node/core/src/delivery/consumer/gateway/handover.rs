@@ -1,5 +1,7 @@
-//! Follows the takes and claims of one request until their messages are sent to the client, and gives the others back.
-//! Invariant: a take is noted before it is asked for, so one whose answer never comes is given back too.
+//! Tracks the takes and claims of one client request until their messages are sent to the client. Unsent messages are
+//! released, so that they can be delivered again and the attempt does not count as a delivery.
+//!
+//! Invariant: a take is recorded before it is sent to the leader, so a take whose response is lost is released too.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,65 +17,68 @@ use crate::delivery::stream::gateway::StreamError;
 use crate::delivery::{ClaimRequest, ClaimTarget, NamedCursor, PullError, ServedLog};
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
-/// While a node gives back so many takes, a further one without an answer stays counted. Such takes pile up while a log
-/// has no leader, and few of them hold messages. Answered takes are bounded by what their cursors may have pending.
+/// While this many releases run on a node, a further take that got no response is not released, and its deliveries stay
+/// counted. Such takes pile up while a log has no leader, and few of them hold messages. Takes with a response are
+/// always released, because the cursors' limits on pending messages bound their number.
 pub(super) const RELEASES_MAX: usize = 4_096;
 
-/// Messages on their way to a client. Dropping it gives back those that are not sent.
+/// A guard for messages on their way to a client. Dropping the guard releases the messages not marked as sent.
 #[must_use]
 pub struct Handover {
     gateway: ConsumerGateway,
-    /// By token.
+    /// The takes and claims that may hold unsent messages, keyed by token.
     takes: Mutex<BTreeMap<u64, Taken>>,
-    /// By token, the takes of share groups, whose logs are led here.
+    /// The takes of share groups (ShareFetch), keyed by token. This node leads their logs, so it releases them locally.
     acquisitions: Mutex<BTreeMap<u64, (Arc<ServedLog>, CursorRef)>>,
-    /// The messages below this offset are sent.
+    /// Messages below this offset have been sent to the client and are not released.
     unsent_from: i64,
-    /// The verdicts that travel with the takes.
+    /// The client's acknowledgements, which are sent to the leader together with the pull.
     receipts: Vec<Receipt>,
 }
 
 struct Taken {
     cursor: NamedCursor,
     consumer: String,
-    is_answered: bool,
-    /// The messages that a pull has got, each with its count of deliveries.
+    has_response: bool,
+    /// The messages that a JetStream pull returned, each with its delivery count. Needed only at storage level 4.
     leased: Vec<(Position, u64)>,
 }
 
 impl Handover {
-    /// For a single pull, which then succeeds only once these verdicts on its cursor's messages are committed.
+    /// Attaches acknowledgements to a pull from the same cursor, which then succeeds only after they are committed. The
+    /// handover must be used for a single pull.
     pub fn carry(&mut self, receipts: Vec<Receipt>) {
         self.receipts = receipts;
     }
 
-    /// For a single take, whose messages are sent in order.
+    /// Marks the messages up to and including `offset` as sent. Valid only if the handover tracks a single take whose
+    /// messages are sent in offset order.
     pub fn note_sent(&mut self, offset: i64) {
         self.unsent_from = offset + 1;
     }
 
-    /// All messages so far count as delivered.
+    /// Marks all messages taken so far as sent, so that dropping the handover does not release them.
     pub fn note_all_sent(&self) {
         self.takes.lock().clear();
         self.acquisitions.lock().clear();
     }
 
-    /// Whether a drop would give back what a take or a claim has got.
+    /// Returns whether dropping the handover would release a take or a claim by its token, which needs storage level 5.
     pub fn can_release(&self) -> bool {
         !self.takes.lock().is_empty() && self.gateway.streams.context().image().require(Level::V5).is_ok()
     }
 
-    /// Notes the take of a share group, before the take is proposed.
+    /// Starts tracking the take of a share group. Must be called before the take is proposed.
     pub(crate) fn note_acquisition(&self, token: u64, log: Arc<ServedLog>, which: CursorRef) {
         self.acquisitions.lock().insert(token, (log, which));
     }
 
-    /// Forgets the take of a share group that has acquired no records.
+    /// Stops tracking a share group's take that has acquired no records.
     pub(crate) fn forget_acquisition(&self, token: u64) {
         self.acquisitions.lock().remove(&token);
     }
 
-    /// Makes the take or claim that has this token.
+    /// Sends a take or a claim to the leader, and tracks it under `token` unless it is known to hold no messages.
     pub(super) async fn call(
         &self,
         cursor: &NamedCursor,
@@ -81,14 +86,14 @@ impl Handover {
         call: CursorCall,
     ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
         let consumer = call.consumer().cloned().unwrap_or_default();
-        let taken = Taken { cursor: cursor.clone(), consumer, is_answered: false, leased: Vec::new() };
+        let taken = Taken { cursor: cursor.clone(), consumer, has_response: false, leased: Vec::new() };
         let call = self.with_receipts(cursor, call).await?;
         self.takes.lock().insert(token, taken);
-        let answer = self.gateway.streams.call(&cursor.stream, call).await;
+        let response = self.gateway.streams.call(&cursor.stream, call).await;
 
         let mut takes = self.takes.lock();
-        takes.entry(token).and_modify(|taken| taken.is_answered = answer.is_ok());
-        match &answer {
+        takes.entry(token).and_modify(|taken| taken.has_response = response.is_ok());
+        match &response {
             Ok((Outcome::Pulled(page, leased), _)) if !page.records.is_empty() => {
                 let messages = page.records.iter().zip(&leased.deliveries);
                 let messages = messages.map(|((position, _), delivery)| (*position, delivery.count)).collect();
@@ -97,14 +102,15 @@ impl Handover {
             Ok((Outcome::Page(page), _)) if !page.records.is_empty() => {}
             Ok((Outcome::Claimed(claimed, _), _)) if !claimed.messages.is_empty() => {}
             Ok((Outcome::IdleClaimed(claimed), _)) if !claimed.messages.is_empty() => {}
-            // An attempt whose response was lost may have taken messages.
+            // Keep tracking the take: an earlier attempt whose response was lost may have taken messages.
             Err(StreamError::Unavailable(_) | StreamError::NotPulled(PullError::Reconfigured)) => {}
             _ => drop(takes.remove(&token)),
         }
-        answer
+        response
     }
 
-    /// Settles the receipts first if the leader may not take them with the call.
+    /// Builds the request for `call` with the carried receipts attached. If the receipts exceed one page, or the leader
+    /// may not support the combined request, commits them separately first.
     async fn with_receipts(&self, cursor: &NamedCursor, call: CursorCall) -> Result<Call, StreamError> {
         if (1..=PAGE_MAX).contains(&self.receipts.len())
             && self.gateway.streams.context().image().require(Level::V5).is_ok()
@@ -144,10 +150,11 @@ impl ConsumerGateway {
         }
     }
 
-    /// Tries for as long as the log has no leader.
+    /// Asks the leader to release the unsent messages of a take. From storage level 5 on, retries for as long as the
+    /// log is unavailable.
     async fn release_unsent(self, taken: Taken, unsent: Unsent) {
-        let place = self.release_permits.try_acquire();
-        if place.is_err() && !taken.is_answered {
+        let permit = self.release_permits.try_acquire();
+        if permit.is_err() && !taken.has_response {
             return;
         }
         if self.streams.context().image().require(Level::V5).is_err() {
@@ -158,7 +165,8 @@ impl ConsumerGateway {
         while let Err(StreamError::Unavailable(_)) = self.streams.call(&taken.cursor.stream, call.clone()).await {}
     }
 
-    /// At level 4 only the messages of an answered pull go back: a claim lowers their count, and a receipt frees them.
+    /// Releases the messages from offset `from` on at storage level 4, which cannot release by token. Works only for a
+    /// pull whose response arrived: a claim lowers each delivery count, and a receipt then ends the lease.
     async fn release(&self, taken: Taken, from: i64) -> Result<(), StreamError> {
         let Taken { cursor, consumer, mut leased, .. } = taken;
         leased.retain(|(position, _)| position.offset >= from);

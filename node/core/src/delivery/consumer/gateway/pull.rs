@@ -1,5 +1,5 @@
-//! The gateway's side of cursors with leases. The leader keeps their times and their pending messages, so a door only
-//! pulls and settles.
+//! The gateway's side of cursors with leases, such as JetStream consumers. The leader tracks the pending messages and
+//! their redelivery times, so a protocol only has to pull and acknowledge.
 use std::time::Duration;
 
 use model::cursor::ackset::Ranges;
@@ -15,13 +15,13 @@ use crate::delivery::stream::gateway::{StreamError, unexpected};
 use crate::delivery::{ByteLimit, CursorStart, Handover, Leased, NamedCursor, Page, TakeRequest, Waiter};
 use crate::rpc::streams::{Call, CursorCall, Outcome, Pull};
 
-/// The least and the most time between two calls that only keep a cursor in use.
+/// The lower and upper limits of the interval between the keep-alive requests of `prevent_expiry`.
 const USE_INTERVAL_MS_MIN: i64 = 20;
 const USE_INTERVAL_MS_MAX: i64 = 1_000;
 
 impl ConsumerGateway {
-    /// Creates the cursor with rules, unless one of its name exists. From storage level 5 on, the log refuses it if it
-    /// has `consumers_max` cursors with leases already.
+    /// Creates the cursor with `rules`, and fails if the name is in use. From storage level 5 on, the log also rejects
+    /// the cursor if it already has `consumers_max` cursors with leases.
     pub async fn open_with(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -41,8 +41,8 @@ impl ConsumerGateway {
         self.streams.change(&cursor.stream, open).await.map(drop)
     }
 
-    /// Replaces the rules of the cursor that was generation at this index. Those that people set by name must come from
-    /// [`Self::with_changes`], or from the cursor.
+    /// Replaces all rules of this generation of the cursor. Nothing is authorized here, so the rules that users set by
+    /// name, such as the dead-letter topic, must come from `with_changes` or from the cursor's current rules.
     pub async fn replace_rules(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -55,7 +55,7 @@ impl ConsumerGateway {
             .map(drop)
     }
 
-    /// Has the cursor of this generation hand out nothing before a time, in ms since 1970. `None` resumes it.
+    /// Pauses deliveries from this generation of the cursor until `until_ms` (Unix time). `None` resumes deliveries.
     pub(crate) async fn pause(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -66,7 +66,7 @@ impl ConsumerGateway {
         self.streams.change(&cursor.stream, cursor.call(CursorCall::Pause { generation, until_ms })).await.map(drop)
     }
 
-    /// Passes over the unread messages in these ascending ranges of offsets.
+    /// Skips the unread messages in these ascending, half-open offset ranges, so that the cursor does not deliver them.
     pub async fn skip(&self, cursor: &Permit<Read, NamedCursor>, ranges: &[(i64, i64)]) -> Result<(), StreamError> {
         for some in ranges.chunks(PAGE_MAX) {
             self.streams
@@ -76,8 +76,11 @@ impl ConsumerGateway {
         Ok(())
     }
 
-    /// As [`Self::take_as_waiter`], with the messages that are due before the unread ones. The page may be empty though
-    /// more is left. `note` is the [digest](crate::delivery::digest) of the note by which the caller will deliver.
+    /// Takes messages for a JetStream consumer, preferring messages that are due for redelivery to unread ones. The
+    /// page may be empty even though more messages are left.
+    ///
+    /// `note` is the `digest` of the consumer configuration that the caller will deliver with. If the cursor's
+    /// configuration differs, the pull fails with `PullError::Reconfigured`.
     pub async fn pull(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -104,8 +107,8 @@ impl ConsumerGateway {
         }
     }
 
-    /// Keeps a cursor that has this time to expire in use, while its slow consumer neither takes nor waits in line.
-    /// Returns only once the cursor is gone. Writes nothing; cancel safe.
+    /// Sends keep-alives for a cursor whose inactivity timeout is `expires_ms`, while its slow consumer neither pulls
+    /// nor waits in the wait queue. Returns only when the cursor is gone. Writes nothing to the log and is cancel safe.
     pub async fn prevent_expiry(&self, cursor: &Permit<Read, NamedCursor>, expires_ms: Option<i64>) -> StreamError {
         let interval_ms = (expires_ms.unwrap_or(i64::MAX) / 4).clamp(USE_INTERVAL_MS_MIN, USE_INTERVAL_MS_MAX);
         loop {
@@ -116,7 +119,7 @@ impl ConsumerGateway {
         }
     }
 
-    /// One step of [`Self::prevent_expiry`]. Fails only if the cursor is gone.
+    /// Sends one keep-alive, which restarts the cursor's inactivity timer. Fails only if the cursor is gone.
     pub async fn note_in_use(&self, cursor: &Permit<Read, NamedCursor>) -> Result<(), StreamError> {
         match Box::pin(self.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(Vec::new())))).await {
             Ok(_) | Err(StreamError::Unavailable(_)) => Ok(()),
@@ -124,7 +127,7 @@ impl ConsumerGateway {
         }
     }
 
-    /// Returns once the verdicts are committed.
+    /// Acknowledges, releases, rejects or renews deliveries as `receipts` specify, and waits for the commit.
     pub async fn settle_leases(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -136,8 +139,8 @@ impl ConsumerGateway {
         Ok(())
     }
 
-    /// As [`Self::settle_leases`], but fails rather than settle the messages of a later cursor of the same name. A
-    /// leader at storage level 4 may not know that call, so there the gateway looks first.
+    /// Commits `receipts` for this generation of the cursor, and fails if a later cursor has the name. A leader at
+    /// storage level 4 may not support that request, so at that level the gateway checks the generation first.
     pub async fn settle_generation(
         &self,
         cursor: &Permit<Read, NamedCursor>,

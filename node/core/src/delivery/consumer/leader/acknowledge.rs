@@ -1,5 +1,6 @@
-//! Turns a client's receipts into those that apply needs, by what the leader knows of the cursor.
-//! Invariant: a terminated message dies before an acknowledgement of earlier ones could cover it.
+//! Commits a JetStream client's acknowledgements, after adapting them to the cursor's current state.
+//!
+//! Invariant: a terminated message (`+TERM`) is dead before a cumulative acknowledgement could cover it.
 use std::time::Duration;
 
 use model::stream::{Cursor, CursorRef, Id, LeaseVerdict, Receipt};
@@ -19,7 +20,8 @@ impl ConsumerLeader {
         self.acknowledge(which, receipts).await.map(|()| Outcome::Changed(0))
     }
 
-    /// Returns once the receipts are committed.
+    /// Commits `receipts`. With cumulative acknowledgement, terminating a message also acknowledges all earlier
+    /// messages, in a second commit.
     async fn acknowledge(&self, which: CursorRef, mut receipts: Vec<Receipt>) -> Result<()> {
         if receipts.iter().any(|receipt| receipt.verdict == LeaseVerdict::Renew) {
             self.log.with_cursor(which, |cursor, _| renew_latest(cursor, &mut receipts))?;
@@ -36,7 +38,8 @@ impl ConsumerLeader {
     }
 }
 
-/// A worker may be at work on an earlier delivery of a message, and apply renews only the lease of the latest.
+/// Points each renewal (JetStream `+WPI`) at the latest delivery of its message. The client may still be processing an
+/// earlier delivery, but the state machine renews only the lease of the latest.
 fn renew_latest(cursor: &Cursor, receipts: &mut [Receipt]) {
     for receipt in receipts.iter_mut().filter(|receipt| receipt.verdict == LeaseVerdict::Renew) {
         if let Some((_, owner)) = cursor.leased(receipt.offset) {
@@ -45,7 +48,8 @@ fn renew_latest(cursor: &Cursor, receipts: &mut [Receipt]) {
     }
 }
 
-/// The receipt that acknowledges all pending messages before `offset`, if the cursor is cumulative.
+/// Returns a receipt that acknowledges all pending messages before `offset`. Returns `None` if there are none, or if
+/// the cursor's acknowledgements are not cumulative.
 fn accept_before(cursor: &Cursor, offset: i64) -> Option<Receipt> {
     cursor.leases().filter(|leases| leases.is_cumulative)?;
     let (_, last) = cursor.owners(None, Id::ZERO).take_while(|(_, owner)| owner.offset < offset).last()?;

@@ -1,5 +1,7 @@
-//! Connects a cursor's line with the cursor: gives each take its share.
-//! Invariant: a share only bounds a take. No message depends on the line, so the next leader begins without it.
+//! Counts the messages that a cursor can deliver, so that the cursor's wait queue can give each take its allotment.
+//!
+//! Invariant: an allotment only limits the size of a take. No message depends on a wait queue, so a new leader can
+//! start without the queues.
 use model::stream::CursorRef;
 
 use super::ConsumerLeader;
@@ -10,8 +12,9 @@ use crate::delivery::wait_queue::waiters::Supply;
 use crate::rpc::streams::Outcome;
 
 impl ConsumerLeader {
-    /// Lowers the share of each take to what the cursor's line leaves for it. Returns false if the line has nothing
-    /// to deal, and the takes keep their counts. `credit` is the cursor's once the offsets `accepted` are settled.
+    /// Lowers the allotment of each take to its fair part of the cursor's available messages. Returns false, and leaves
+    /// the takes unchanged, if no message is known to be available. `credit` is how many more messages may become
+    /// pending once the offsets in `accepted` are acknowledged.
     pub(crate) fn allocate(
         &self,
         windows: &mut Windows,
@@ -24,12 +27,13 @@ impl ConsumerLeader {
             let now_ms = self.log.wall_ms();
             let filtered = self.filters.position(which).unwrap_or(0);
             self.log.with_cursor(which, |cursor, machine| {
-                // No entry marks the end of a pause, so the line stays behind the log until then.
+                // No Raft entry marks the end of a pause. An applied index of 0 makes the wait queue consider this
+                // allocation outdated, so a waiter is woken as soon as the pause ends.
                 if cursor.pause_at(now_ms).is_some() {
                     return Supply { count: 0, applied: 0, is_batched: false };
                 }
                 let extent = extent_of(cursor, machine);
-                // Messages that the filter has yet to see would move the line for nothing.
+                // Messages that the filter has not examined may not match, and would rotate the queue for nothing.
                 let end = if cursor.filter().is_empty() { i64::MAX } else { filtered };
                 let unread = match windows.of(which) {
                     Some(window) => {
@@ -38,7 +42,7 @@ impl ConsumerLeader {
                     None => cursor.unread_before(end, machine.stream(), extent) as usize,
                 };
                 let due = cursor.due(now_ms, extent).filter(|offset| accepted.binary_search(offset).is_err());
-                // So would due messages whose record is gone.
+                // A due message whose record is gone cannot be delivered, so it must not rotate the queue either.
                 let due = due.filter(|offset| machine.stream().has(*offset, extent));
                 let count = due.take(wanted).count() + unread.min(credit);
                 Supply { count, applied: machine.applied().0, is_batched: cursor.share().is_some() }
@@ -46,7 +50,9 @@ impl ConsumerLeader {
         })
     }
 
-    /// Removes the place of a take that has found enough without a deal. Its gateway would not give the place up.
+    /// Removes a take's waiter from the wait queue if `taken` messages satisfy the take. Needed when a take finds
+    /// messages although `allocate` counted none: the waiter is still queued, but its gateway assumes that a satisfied
+    /// waiter has been removed, and would never ask to remove it.
     pub(crate) fn remove_if_served(&self, which: CursorRef, queued: &QueuedTake, taken: usize) {
         if let Some(waiter_id) = queued.waiter_id
             && taken >= if waiter_id.wants_rest { queued.allotment } else { 1 }

@@ -1,6 +1,8 @@
-//! Gives pending messages to another consumer: by id, by a scan, or by idle time.
-//! The last kind claims the messages that have been idle longest, for a consumer that reads. That claim is an ordinary
-//! one, so apply judges the idle times again. Invariant: it leaves a message whose record is gone pending.
+//! Transfers pending messages to another consumer: by id (XCLAIM), by a scan (XAUTOCLAIM), or longest idle first
+//! (XREADGROUP with CLAIM). The last kind is proposed as an ordinary claim by id, so the state machine checks the idle
+//! times again.
+//!
+//! Invariant: XREADGROUP with CLAIM leaves a message pending if its record is gone.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -13,22 +15,25 @@ use crate::delivery::proposals::Result;
 use crate::delivery::{ClaimRequest, ClaimTarget, IdleClaim, IdleMessage, TakeRequest};
 use crate::rpc::streams::{CallError, Outcome};
 
-/// A consumer that waits looks again after this time at the latest, since a claim may backdate a delivery.
+/// The maximum delay before a blocked consumer checks for idle messages again. The leader cannot predict when the next
+/// message qualifies, because XCLAIM can backdate a delivery.
 const LOOK_DELAY_MAX_MS: i64 = 2_000;
-/// It looks no more often than this while nothing is pending, however short its idle time is.
+/// The minimum delay between checks for idle messages while nothing is pending, however short the requested idle time.
 const LOOK_DELAY_MIN_MS: i64 = 100;
 
+/// The idle messages selected for an XREADGROUP with CLAIM.
 struct Plan {
     messages: BTreeMap<Id, IdleMessage>,
-    /// How many of them the claim would deliver. The others die of it.
+    /// How many of `messages` the claim would deliver. The rest are at the delivery limit, so the claim marks them
+    /// dead.
     live: usize,
-    /// Until a further message may be idle for long enough.
+    /// The time until another message may have been idle long enough to be claimed.
     wait_ms: i64,
 }
 
 impl Plan {
     fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize, min_idle_ms: i64, now_ms: i64) -> Self {
-        // A message that is delivered after this look needs the whole idle time.
+        // A message that is delivered after this check cannot qualify until `min_idle_ms` has passed.
         let wait_ms = min_idle_ms.clamp(LOOK_DELAY_MIN_MS, LOOK_DELAY_MAX_MS);
         let mut plan = Plan { messages: BTreeMap::new(), live: 0, wait_ms };
         for (id, owner) in cursor.longest_idle(machine.stream(), machine.extent()).take(PAGE_MAX) {
@@ -50,7 +55,7 @@ impl Plan {
 
 impl ConsumerLeader {
     pub(super) async fn claim(&self, which: CursorRef, claim: ClaimRequest, token: u64) -> Result<Outcome> {
-        // A consumer that starts again relies on getting all that it owns.
+        // A restarted consumer relies on getting all messages that it owns, and a deposed leader may not know them all.
         if claim.terms.own_only {
             self.log.confirm().await?;
         }
@@ -79,7 +84,8 @@ impl ConsumerLeader {
         Ok(Outcome::Claimed(claimed, next))
     }
 
-    /// The positions of those ids that are pending; with `force` also of those that have a record.
+    /// Returns the positions of the `ids` that are pending. With `force` (XCLAIM FORCE), also includes ids that are not
+    /// pending but have a record in the log.
     async fn owned(&self, which: CursorRef, ids: &[Id], force: bool) -> Result<Vec<Position>> {
         let mut positions = Vec::new();
         for &id in ids {
@@ -92,6 +98,8 @@ impl ConsumerLeader {
         Ok(positions)
     }
 
+    /// Serves XREADGROUP with CLAIM. A response without messages and with `wait_ms` of 0 tells the gateway to retry at
+    /// once, because another consumer claimed the selected messages first.
     pub(super) async fn claim_idle(
         &self,
         which: CursorRef,
@@ -114,7 +122,8 @@ impl ConsumerLeader {
                 let planned = plan.messages.get(&position.id);
                 let counted = cursor.owner(position.id).map(|owner| owner.deliveries.saturating_sub(1));
                 let deliveries = counted.or(planned.map(|message| message.deliveries)).unwrap_or(1);
-                // A repeated claim gets the messages of its first attempt, which has overwritten their idle times.
+                // A retried claim gets the messages of its first attempt, which has reset their idle times. Report
+                // `min_idle_ms` for those messages.
                 IdleMessage { position, idle_ms: planned.map_or(min_idle_ms, |message| message.idle_ms), deliveries }
             };
             claimed.messages.into_iter().map(describe).collect()
@@ -127,7 +136,8 @@ impl ConsumerLeader {
     }
 }
 
-/// The messages that a scanning claim would change, and the id at which the scan goes on.
+/// Returns the pending messages that a scanning claim (XAUTOCLAIM) would transfer or drop, and the id at which the next
+/// scan continues. The id is `None` if the scan has reached the end.
 fn scan(
     cursor: &Cursor,
     machine: &PartitionMachine,
@@ -136,7 +146,7 @@ fn scan(
     now_ms: i64,
 ) -> (Vec<Position>, Option<Id>) {
     let ClaimTarget::Scan { from, count, looks } = claim.of else { return (Vec::new(), None) };
-    // A repeated claim gets the messages of its first attempt, so it must not move the scan past others.
+    // A retried claim gets the messages of its first attempt, so it must not advance the scan past other messages.
     let looks = if cursor.knows(token) { 0 } else { looks };
     let only = claim.terms.own_only.then_some(claim.consumer.as_str());
 

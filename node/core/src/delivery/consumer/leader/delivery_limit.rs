@@ -1,6 +1,8 @@
-//! Retires the messages whose last delivery is over, although no client pulls, and reports them to a listener.
-//! Invariant: a message is retired here only with room for its report. Without a listener it waits for a pull.
-//! A share group has no reports.
+//! Retires exhausted messages in the background, even if no client pulls. A message is *exhausted* when the lease of
+//! its last permitted delivery has ended.
+//!
+//! Invariant: a JetStream message is retired here only if the listener's channel has capacity for its advisory. Without
+//! a listener, the next pull retires the message. Share groups have no advisories.
 use std::time::Duration;
 
 use model::partition::PartitionMachine;
@@ -12,11 +14,12 @@ use crate::delivery::proposals::Result;
 use crate::delivery::{Advisory, ConsumerEvent, StreamHandle};
 
 impl ConsumerLeader {
-    /// Returns when the next message may be spent.
+    /// Retires the messages whose last permitted delivery has timed out. Returns the delay until the next check: zero
+    /// if any were found, and `Duration::MAX` if no relevant lease is running.
     pub(crate) async fn retire_exhausted(&self) -> Result<Duration> {
         let listener = self.advisory_listener.sender();
         let now_ms = self.log.wall_ms();
-        let mut pause = Duration::MAX;
+        let mut delay = Duration::MAX;
         let mut retirements = Vec::new();
         self.log.machine(|machine| {
             for (which, cursor) in machine.stream().cursors() {
@@ -24,7 +27,7 @@ impl ConsumerLeader {
                 let limit = cursor.rules().delivery_limit.filter(|_| listener.is_some() || !is_reported);
                 let Some(limit) = limit else { continue };
                 let (receipts, until_next) = exhausted(cursor, machine, now_ms);
-                pause = pause.min(until_next);
+                delay = delay.min(until_next);
                 if !receipts.is_empty() {
                     retirements.push((which, is_reported.then(|| cursor.name().to_owned()), limit, receipts));
                 }
@@ -32,21 +35,22 @@ impl ConsumerLeader {
         })?;
 
         for (which, name, limit, receipts) in retirements {
-            pause = Duration::ZERO;
+            delay = Duration::ZERO;
             let Some((name, listener)) = name.zip(listener.as_ref()) else {
                 self.log.settle(which, receipts).await?;
                 continue;
             };
-            let Ok(room) = listener.try_reserve() else { continue };
+            let Ok(slot) = listener.try_reserve() else { continue };
             let offsets = self.log.settle(which, receipts).await?;
             let cursor = StreamHandle::from_queue(self.log.queue.clone()).cursor(&name);
-            room.send(Advisory { cursor, event: ConsumerEvent::Exhausted { offsets, delivery_limit: limit.into() } });
+            slot.send(Advisory { cursor, event: ConsumerEvent::Exhausted { offsets, delivery_limit: limit.into() } });
         }
-        Ok(pause)
+        Ok(delay)
     }
 }
 
-/// The verdicts for up to a page of spent messages that are due, and how long it is until a further lease ends.
+/// Returns `Retire` receipts for up to a page of due messages that have reached the delivery limit, and the time until
+/// the next lease ends (`Duration::MAX` if there is none).
 fn exhausted(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> (Vec<Receipt>, Duration) {
     let mut receipts = Vec::new();
     for offset in cursor.due(i64::MAX, machine.extent()).filter(|offset| *offset >= machine.log_start()) {

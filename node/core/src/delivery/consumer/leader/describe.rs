@@ -1,4 +1,4 @@
-//! Describes a cursor and its pending messages to a client.
+//! Describes a cursor and its pending messages, for requests such as JetStream's consumer info and XPENDING.
 use std::time::Duration;
 
 use model::stream::{self, Cursor, CursorRef, NamedCursorView};
@@ -11,12 +11,13 @@ use crate::delivery::proposals::Result;
 use crate::delivery::served_log::extent_of;
 use crate::rpc::streams::{CallError, PendingQuery};
 
-/// How long a view counts the messages that its filter has not reached. It gives an upper bound otherwise.
+/// How long `view` counts matches that the cursor's filter has not reached. After that, it reports an upper bound.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl ConsumerLeader {
+    /// Describes the cursor. With a subject filter, the number of unread messages may be an upper bound.
     pub(super) async fn view(&self, which: CursorRef) -> Result<NamedCursorView> {
-        // A client waits for as many messages as it is told of, so none that is too old may count.
+        // Trim expired messages first, because a client may wait for as many messages as the response reports.
         let _or_later = Box::pin(self.stream.trim_by_age()).await;
         let outcome = self.filters.apply_filter(which, PAGE_MAX as u64, Instant::now() + FILTER_TIMEOUT).await;
         let filtered = self.filters.position(which).unwrap_or(0);
@@ -26,12 +27,12 @@ impl ConsumerLeader {
 
         let counting = Box::pin(self.filters.unread_matches(which, filtered));
         let passing_max = match outcome {
-            // Every unread offset is a message.
+            // The cursor needs no filtering, so its own unread count is exact.
             Ok(i64::MAX) => u64::MAX,
-            // An upper bound will not do while it is open whether any message passes.
+            // No match is known yet. Count without a timeout, because the client must learn whether there is any.
             Ok(_) if known == 0 => counting.await?,
             Err(CallError::Retry) if known == 0 => return Err(CallError::Retry),
-            // A cursor that is too full to skip must still be seen, and closed.
+            // Ignore filter errors: clients must be able to describe and delete a cursor that is too full to skip.
             _ => timeout(COUNT_TIMEOUT, counting).await.ok().and_then(Result::ok).unwrap_or(u64::MAX),
         };
         self.log.with_cursor(which, |cursor, machine| {

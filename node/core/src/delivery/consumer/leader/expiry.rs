@@ -1,4 +1,5 @@
-//! Closes the cursors that have been unused for their time to expire. A new leader starts each such time again.
+//! Closes cursors that have been unused for their inactivity timeout (JetStream's `inactive_threshold`). Usage is not
+//! replicated, so a new leader restarts every timer.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -9,19 +10,19 @@ use super::ConsumerLeader;
 use crate::delivery::leases::millis;
 use crate::delivery::proposals::Result;
 
-/// The time between two checks of a cursor that only its waiting consumers keep in use.
+/// How often the leader checks a cursor whose inactivity timeout has passed, but which still has waiters.
 const AWAITED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The most time between two checks, since the wall clock may be set.
+/// The maximum time between two expiry checks, because the wall clock may jump.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// What the leader knows about the use of cursors that can expire.
 #[derive(Default)]
 pub(super) struct CursorUsage {
-    /// Until when each cursor that can expire is in use.
+    /// For each cursor that can expire, the instant from which its inactivity timeout runs. May lie in the future.
     used: BTreeMap<CursorRef, Instant>,
-    /// The push consumers among them that were not used since their last subscriber left.
+    /// The push consumers that can expire and have not been used since their last subscriber left.
     abandoned: BTreeSet<CursorRef>,
-    /// How soon the next cursor may expire, as the last round of maintenance has found.
+    /// The time until the next cursor may expire, as of the last maintenance round.
     until_expiry: Option<Duration>,
 }
 
@@ -33,7 +34,8 @@ impl CursorUsage {
 }
 
 impl ConsumerLeader {
-    /// Keeps a cursor from expiring for its own time after `more`.
+    /// Marks the cursor as in use for the duration `more`, such as the length of a long poll. The cursor's inactivity
+    /// timeout starts after that.
     pub(crate) fn note_use(&self, cursor: &str, more: Duration) {
         let expiring = self.log.machine(|machine| {
             let (which, cursor) = machine.stream().cursor(cursor)?;
@@ -47,7 +49,7 @@ impl ConsumerLeader {
         }
     }
 
-    /// Starts a push consumer's time to expire, if its last subscriber has left the line.
+    /// Starts a push consumer's inactivity timeout if its last subscriber has left the wait queue.
     pub(super) fn note_left(&self, which: CursorRef) {
         let is_expiring_push = |leases: &Leases| leases.pushes_to.is_some() && leases.expires_ms.is_some();
         let may_expire = self.log.with_cursor(which, |cursor, _| cursor.leases().is_some_and(is_expiring_push));
@@ -59,8 +61,9 @@ impl ConsumerLeader {
         }
     }
 
-    /// Closes the cursors that have expired, and returns when the next may. Waiting consumers and dead letters keep a
-    /// cursor in use, and so does the start of this leader. So do pending messages, unless the cursor is abandoned.
+    /// Closes the expired cursors, and returns the delay until the next check. A cursor does not expire while it has
+    /// waiters or unsent dead letters. Running leases also keep a cursor, except a push consumer whose last subscriber
+    /// has left.
     pub(crate) async fn expire(&self, now_ms: i64) -> Result<Duration> {
         let abandoned = self.usage.lock().abandoned.clone();
         let expiring: Vec<(CursorRef, Duration, Duration)> = self.log.machine(|machine| {
@@ -73,20 +76,21 @@ impl ConsumerLeader {
             expiring.collect()
         })?;
 
-        let mut pause = CHECK_INTERVAL_MAX;
+        let mut delay = CHECK_INTERVAL_MAX;
         for (which, after, busy) in expiring {
+            // If this leader has seen no use of the cursor, the timeout starts at this check.
             let used = *self.usage.lock().used.entry(which).or_insert_with(Instant::now);
             match (used + after).saturating_duration_since(Instant::now()).max(busy) {
-                Duration::ZERO if self.wait_queues.is_awaited(which) => pause = pause.min(AWAITED_CHECK_INTERVAL),
+                Duration::ZERO if self.wait_queues.is_awaited(which) => delay = delay.min(AWAITED_CHECK_INTERVAL),
                 Duration::ZERO => drop(self.close(which).await?),
-                left => pause = pause.min(left),
+                left => delay = delay.min(left),
             }
         }
-        self.usage.lock().until_expiry = Some(pause);
-        Ok(pause)
+        self.usage.lock().until_expiry = Some(delay);
+        Ok(delay)
     }
 
-    /// How soon the next cursor may expire, if [`Self::expire`] has completed since the last call.
+    /// Returns the time until the next cursor may expire, or `None` if `expire` has not completed since the last call.
     pub(crate) fn take_until_expiry(&self) -> Option<Duration> {
         self.usage.lock().until_expiry.take()
     }

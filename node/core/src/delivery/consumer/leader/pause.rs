@@ -1,4 +1,5 @@
-//! Sends an advisory when the pause of a cursor ends.
+//! Sends an advisory when the pause of a JetStream consumer ends. No Raft entry marks that moment, so the leader
+//! compares the pauses with its clock in each maintenance round.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use crate::delivery::proposals::Result;
 use crate::delivery::{Advisory, ConsumerEvent, StreamHandle};
 
 impl ConsumerLeader {
-    /// Reports the pauses that have run out since the last call, and returns when the next does.
+    /// Sends an advisory for each pause that has ended since the last call. Returns the time until the next pause ends,
+    /// or `Duration::MAX` if there is no pause or no listener.
     pub(crate) fn announce_resumed(&self) -> Result<Duration> {
         let Some(listener) = self.advisory_listener.sender() else { return Ok(Duration::MAX) };
         let now_ms = self.log.wall_ms();
@@ -22,7 +24,7 @@ impl ConsumerLeader {
                         .try_send(Advisory { cursor, event: ConsumerEvent::Pause { until_ms: Some(until_ms) } })
                         .is_ok()
                 };
-                // A report that finds no room waits for the next round.
+                // If the listener's channel is full, keep the ended pause, so that the next round sends its advisory.
                 if now_ms < until_ms || (before.get(&which) == Some(&until_ms) && !report()) {
                     pauses.insert(which, until_ms);
                 }

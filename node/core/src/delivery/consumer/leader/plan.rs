@@ -1,5 +1,7 @@
-//! Plans the takes that wait for one cursor: reads its due and its next unread records, and shares them out in order.
-//! Invariant: a take is answered with the messages that apply has given it, whatever the plan was.
+//! Plans the queued takes of one cursor: reads the records that are unread or due for redelivery, and assigns them to
+//! the takes in order. The proposer calls `plan` before it proposes a Raft entry, and `complete_take` after the commit.
+//!
+//! Invariant: a response holds the messages that the state machine gave to the take, even if the plan differed.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::cursor::ackset::Ranges;
@@ -18,30 +20,32 @@ use crate::delivery::{
 use crate::log::StoredBatch;
 use crate::rpc::streams::CallError;
 
+/// A take whose messages are selected but not yet committed.
 pub(crate) struct PlannedTake {
     pub(crate) which: CursorRef,
     pub(crate) queued: QueuedTake,
     pub(crate) entries: Vec<StreamEntry>,
     pub(crate) selection: BatchSelection,
+    /// The offsets that the cursor passes without a delivery, such as removed records and those that fail the filter.
     pub(crate) skipped: Ranges,
     pub(crate) seen: ReadWatermark,
-    /// The plan has left messages that could be handed out.
+    /// Whether an immediate further take may find more messages.
     pub(crate) has_more: bool,
 }
 
-/// What the take of a share group has instead of entries.
+/// The messages selected for a ShareFetch, which delivers stored record batches instead of parsed entries.
 #[derive(Default)]
 pub(crate) struct BatchSelection {
     pub(crate) messages: Vec<Position>,
     pub(crate) batches: Vec<StoredBatch>,
 }
 
-/// The next unread offsets of a cursor.
+/// The offsets that a cursor can deliver next.
 #[derive(Default)]
 pub(crate) struct UnreadOffsets {
-    /// Ascending.
+    /// The offsets to read, in ascending order.
     pub(crate) offsets: Vec<i64>,
-    /// The ranges of removed records among them.
+    /// The unread ranges, found along the way, whose records have been removed from the log.
     pub(crate) removed: Vec<(i64, i64)>,
     pub(crate) has_more: bool,
 }
@@ -56,18 +60,20 @@ impl PlannedTake {
     }
 
     fn page(&self, entries: Vec<StreamEntry>) -> Page {
-        // A take that has lost messages to a trim, or to newer ones of their keys, looks again.
+        // A trim, or a newer message with the same key, may have removed planned messages before the commit. The
+        // gateway should then take again.
         let left = self.has_more || entries.len() < self.entries.len();
         Page { entries, rest: 0..0, left: left.into(), seen: self.seen }
     }
 
-    /// Answers a take that would change nothing.
+    /// Responds with an empty page to a take that would change nothing and therefore needs no Raft entry.
     pub(crate) fn complete_empty(self) {
         let taken = TakeResult { page: self.page(Vec::new()), acquired: Acquired::default() };
         let _gone = self.queued.responder.send(Ok(taken));
     }
 
-    /// The messages of the portion that apply has given to this take.
+    /// Returns the part of a ShareFetch's selection that the state machine has leased to this take. The result is empty
+    /// for other kinds of take.
     fn acquired(&mut self, log: &ServedLog) -> Result<Acquired> {
         let BatchSelection { messages, batches } = std::mem::take(&mut self.selection);
         let Some((first, last)) = messages.first().zip(messages.last()) else { return Ok(Acquired::default()) };
@@ -79,7 +85,8 @@ impl PlannedTake {
 }
 
 impl QueuedTake {
-    /// How many of the first entries the take gets. An entry without one of the exact `sizes` is estimated.
+    /// Returns how many leading `entries` fit the take's allotment and byte limit. `sizes` holds exact sizes by offset;
+    /// missing sizes are estimated. Unless the limit is strict, the first entry fits regardless of its size.
     fn fitting_count(&self, entries: &VecDeque<StreamEntry>, sizes: &BTreeMap<i64, usize>) -> usize {
         let count = self.allotment.min(entries.len());
         let Some(ByteLimit { bytes, overhead, is_strict }) = self.fit else { return count };
@@ -95,14 +102,16 @@ impl QueuedTake {
         fitting.count().max(if is_strict { 0 } else { count.min(1) })
     }
 
-    /// Whether the take should be repeated at once; `None` if the line has no say in that. A consumer that will not
-    /// wait asks until the others have taken their shares, since one of them may be gone.
-    fn goes_on(&self, taken: usize) -> Option<bool> {
+    /// Returns whether the gateway should repeat the take at once, or `None` if the wait queue was not what limited the
+    /// take. A non-blocking take that got nothing is repeated until the waiters have used their allotments, because one
+    /// of those waiters may be gone.
+    fn should_repeat(&self, taken: usize) -> Option<bool> {
         (self.is_capped && taken == self.allotment).then_some(taken == 0 && self.waiter_id.is_none())
     }
 }
 
 impl UnreadOffsets {
+    /// Collects the cursor's first `count` unread offsets whose records are still in the log.
     pub(crate) fn of(cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut unread = UnreadOffsets::default();
         for (mut from, to) in cursor.unread(extent_of(cursor, machine)) {
@@ -121,7 +130,8 @@ impl UnreadOffsets {
         unread
     }
 
-    /// With order by key. Removed records are passed once no unread one is before them.
+    /// For a cursor that is ordered by key, collects up to `count` unread offsets that no earlier message of the same
+    /// key blocks. Removed records are skipped only when no unread record precedes them.
     pub(crate) fn free(window: &mut Window, cursor: &Cursor, machine: &PartitionMachine, count: usize) -> Self {
         let mut offsets = ordered::free(window, cursor, machine, count + 1);
         let has_more = offsets.len() > count || window.can_read(extent_of(cursor, machine).next);
@@ -131,7 +141,8 @@ impl UnreadOffsets {
 }
 
 impl ConsumerLeader {
-    /// The next `count` due and unread offsets, and those of their records that can be handed out.
+    /// Selects up to `count` offsets, first those due for redelivery and then at most `credit` unread ones. Returns the
+    /// offsets, and those of their records that can be delivered. Offsets in `accepted` are not redelivered.
     async fn read_unread(
         &self,
         windows: &mut Windows,
@@ -162,14 +173,15 @@ impl ConsumerLeader {
             (unread, due, cursor.progress(), cursor.filter().to_vec())
         })?;
         let mut fetched = self.log.entries(&unread.offsets, PAGE_BYTES).await?;
-        // A pending message has passed the filter of its time.
+        // A due message matched the filter at its first delivery, and is redelivered even if the filter has changed.
         let passes = |entry: &StreamEntry| self.filters.passes(&filter, entry) || due.contains(&entry.position.offset);
         fetched.entries.retain(|entry| !progress.passes_over(entry.position) && passes(entry));
         Ok((unread, fetched))
     }
 
-    /// Answers at once the takes that would change nothing, and returns the others. The entry acknowledges the
-    /// ascending offsets `accepted` before its takes.
+    /// Selects messages for the takes of one cursor, and returns the takes to propose. Responds at once to takes that
+    /// would change nothing. `accepted` lists, in ascending order, the offsets that the same Raft entry acknowledges
+    /// before its takes.
     pub(crate) async fn plan(
         &self,
         windows: &mut Windows,
@@ -182,10 +194,10 @@ impl ConsumerLeader {
         windows.read_ahead(&self.log, which, count).await?;
         let credit = self.log.with_cursor(which, |cursor, _| cursor.credit_after(accepted))?;
         let is_allocated = self.allocate(windows, which, &mut takes, accepted, credit)?;
-        // One message beyond the shares shows whether more are left.
+        // Read one message beyond the allotments to learn whether more are left.
         let count = count.min(takes.iter().map(|queued| queued.allotment.min(PAGE_MAX)).sum::<usize>() + 1);
         let (mut unread, mut fetched) = self.read_unread(windows, which, count, accepted, credit).await?;
-        // Compaction or a transaction has left a gap, which may be wide.
+        // No record was deliverable. Compaction or a transaction can leave a wide gap, so read a whole page.
         if fetched.entries.is_empty() && !unread.offsets.is_empty() {
             (unread, fetched) = self.read_unread(windows, which, PAGE_MAX, accepted, credit).await?;
         }
@@ -195,7 +207,7 @@ impl ConsumerLeader {
             read.filter(|offset| fetched.entries.binary_search_by_key(*offset, |entry| entry.position.offset).is_err());
         let mut skipped: Vec<(i64, i64)> = passed.map(|offset| (*offset, offset + 1)).chain(unread.removed).collect();
 
-        // A skipped message may free its key.
+        // With ordering by key, skipping a message may unblock the next message of its key.
         let has_more = unread.has_more || fetched.stopped_at.is_some() || !skipped.is_empty();
         let sizes = self.delivery_sizes(which, &takes, &fetched.entries)?;
         let mut left = VecDeque::from(fetched.entries);
@@ -213,13 +225,14 @@ impl ConsumerLeader {
             if !is_allocated {
                 self.remove_if_served(which, &queued, entries.len());
             }
+            // Even an empty take is proposed if it adds a consumer, or if it retries a take that holds messages.
             let is_known = |cursor: &Cursor| cursor.has_consumer(&queued.take.consumer) && !cursor.knows(queued.token);
             let is_idle = entries.is_empty()
                 && skipped.is_empty()
                 && self.log.with_cursor(which, |cursor, _| is_known(cursor))?;
 
             let skipped = merge_ranges(std::mem::take(&mut skipped));
-            let has_more = queued.goes_on(entries.len()).unwrap_or(has_more || !left.is_empty());
+            let has_more = queued.should_repeat(entries.len()).unwrap_or(has_more || !left.is_empty());
             let one =
                 PlannedTake { which, queued, entries, selection: BatchSelection::default(), skipped, seen, has_more };
             if is_idle {
@@ -232,7 +245,8 @@ impl ConsumerLeader {
         Ok(planned)
     }
 
-    /// By offset, and without the names of the stream and the cursor. Empty unless a take has a strict limit.
+    /// Returns the JetStream delivery size of each entry, keyed by offset, without the stream and consumer names. The
+    /// map is empty unless some take has a strict byte limit.
     fn delivery_sizes(
         &self,
         which: CursorRef,
@@ -258,12 +272,13 @@ impl ConsumerLeader {
         })
     }
 
+    /// Responds to a take after its Raft entry is applied. `reply` is the state machine's result for the take.
     pub(crate) async fn complete_take(
         &self,
         mut planned: PlannedTake,
         reply: std::result::Result<Reply, StreamRefusal>,
     ) {
-        self.note_room(planned.which, &reply);
+        self.note_fullness(planned.which, &reply);
         let entries = match reply {
             Ok(Reply::Claimed(_)) if !planned.selection.messages.is_empty() => Ok(Vec::new()),
             Ok(Reply::Claimed(taken))
@@ -271,7 +286,8 @@ impl ConsumerLeader {
             {
                 Ok(std::mem::take(&mut planned.entries))
             }
-            // A repeated take gets the messages of its first attempt, which fitted into one page.
+            // The result differs from the plan, as when a retried take gets the messages of its first attempt. Those
+            // messages fitted into one page, so the read needs no byte limit.
             Ok(Reply::Claimed(taken)) => {
                 let offsets: Vec<i64> = taken.messages.iter().map(|message| message.offset).collect();
                 self.log.entries(&offsets, usize::MAX).await.map(|fetched| fetched.entries)
@@ -285,7 +301,7 @@ impl ConsumerLeader {
     }
 }
 
-/// Takes ranges in any order. They may overlap, since a seek can make a due message unread too.
+/// Sorts and merges offset ranges. The ranges may overlap, because a seek can make a due message unread as well.
 pub(crate) fn merge_ranges(mut ranges: Vec<(i64, i64)>) -> Ranges {
     ranges.sort_unstable();
     ranges.dedup_by(|later, earlier| {

@@ -1,5 +1,5 @@
-//! Answers the pulls of a cursor with leases, and the takes of a consumer group. Before a pull the leader runs unread
-//! records through the cursor's filter, and retires the due messages that cannot be delivered again.
+//! Serves JetStream pulls and the takes of Redis consumer groups (XREADGROUP). Before a pull, the leader retires the
+//! due messages that cannot be delivered again, and applies the cursor's filter to unread records.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,12 +14,15 @@ use crate::delivery::proposals::Result;
 use crate::delivery::{ByteLimit, DeliveryNumbers, Leased, Page, PullError, StreamEntry, TakeRequest, digest};
 use crate::rpc::streams::{CallError, Outcome, Packed, Pull, WaiterId};
 
-/// The due messages that a pull looks at, unless it asks for more.
+/// How many due messages a pull checks against the delivery limit, even if the pull requests fewer messages.
 const RETIRED_MIN: usize = 64;
-/// The pause of a take that is to be repeated because other consumers have yet to take their shares.
+/// Delays the empty response to a non-blocking take while waiters have yet to use their allotments. The gateway repeats
+/// such a take at once, and would otherwise spin.
 const ALLOTMENT_DELAY: Duration = Duration::from_millis(2);
 
 impl ConsumerLeader {
+    /// Serves a JetStream pull. If messages had to be retired first, responds with the dead offsets and an empty page
+    /// whose `left` tells the gateway to pull again.
     pub(super) async fn pull(
         &self,
         which: CursorRef,
@@ -32,7 +35,7 @@ impl ConsumerLeader {
         let (is_as_known, retired) = self.log.with_cursor(which, |cursor, machine| {
             let leases = cursor.rules().consumer_leases();
             let is_as_known = leases.is_some_and(|leases| digest(&[leases.protocol_config.as_bytes()]) == note);
-            // A repeated pull must get the messages of its first attempt.
+            // A retried pull must get the messages of its first attempt, so it retires nothing.
             let count = if cursor.knows(token) { 0 } else { take.count.clamp(RETIRED_MIN, PAGE_MAX) };
             (is_as_known, retired(cursor, machine, now_ms, count))
         })?;
@@ -42,7 +45,7 @@ impl ConsumerLeader {
 
         let has_retired = !retired.is_empty();
         let dead = self.log.settle(which, retired).await?;
-        // The first attempt of a repeated pull may have been committed meanwhile.
+        // Check the token again: the first attempt of a retried pull may have been committed in the meantime.
         if has_retired && !self.log.with_cursor(which, |cursor, _| cursor.knows(token))? {
             let leased = Leased { dead, ..Leased::default() };
             return Ok((Outcome::Pulled(Packed { left: 1, ..Packed::default() }, leased), Vec::new()));
@@ -50,7 +53,7 @@ impl ConsumerLeader {
 
         let wanted = take.count.min(PAGE_MAX) as u64;
         let end = match self.filters.apply_filter(which, wanted, Instant::now() + FILTER_TIMEOUT).await {
-            // Only delivering the due messages again can make room.
+            // The cursor is too full to skip records. Continue, because only redelivering due messages can free space.
             Err(CallError::Refused(StreamRefusal::LogFull | StreamRefusal::CursorFull)) => i64::MAX,
             end => end?,
         };
@@ -63,13 +66,14 @@ impl ConsumerLeader {
                     sequence: cursor.lease(offset)?.sequence,
                 })
             };
-            // An acknowledgement of an earlier delivery may have come meanwhile.
+            // Omit messages that a late acknowledgement of an earlier delivery has settled in the meantime.
             page.entries.retain(|entry| delivery(entry).is_some());
             let deliveries = page.entries.iter().filter_map(delivery).collect();
             let unread = cursor.unread_before(end, machine.stream(), machine.stable_extent());
             Leased { deliveries, unread, dead }
         })?;
-        // A take that has left nothing ends a listing, or a busy writer would keep it going for ever.
+        // A client that lists keys stops when `unread` is 0. Count newer messages only if the take has left some
+        // behind; otherwise a busy writer would keep the listing going forever.
         if leased.unread == 0 && page.left > 0 {
             leased.unread = Box::pin(self.filters.unread_matches(which, end)).await?;
         }
@@ -77,7 +81,8 @@ impl ConsumerLeader {
         Ok((Outcome::Pulled(packed, leased), parts))
     }
 
-    /// The confirmation of an empty take is awaited here, so that it holds up no turn.
+    /// Queues a take for the proposer and returns its messages. If there is nothing to take, a quorum must confirm the
+    /// leader. That wait happens here, so that it does not delay the proposer's next batch.
     pub(super) async fn take(
         &self,
         which: CursorRef,
