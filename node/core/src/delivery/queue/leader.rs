@@ -1,7 +1,24 @@
-//! The loop of one queue's leader: waits for an event, delivers what is due, and proposes the pending settlements as
-//! one entry. Lives as long as the replica, and acts while the replica leads. For a stream it only opens the log.
-//! Bounded: commands by `COMMANDS_MAX`,
-//! deliveries by credit. Only the replicated cursor decides the state of a message.
+//! The leader of a queue, which decides which consumer gets each message and commits the consumers' settlements.
+//!
+//! A queue is a Raft log plus a replicated *cursor*, which records the settled, failed, delayed and dead messages. Only
+//! the cursor decides the state of a message. A *settlement* ends a delivery or a message with a verdict: accept,
+//! release (requeue), reject or expire. A consumer *holds* a message from its delivery until its settlement. Which
+//! consumer holds which message is known only in memory, so a delivery needs no write. A *gateway* is the node that a
+//! client is connected to, and a *get* is a request for a single message (AMQP `basic.get`).
+//!
+//! Each replica runs one loop, which acts only while the replica leads. After every event the loop runs a *turn*, one
+//! pass over all work that is due. Incoming commands are bounded by `COMMANDS_MAX`, and deliveries by the consumers'
+//! credit (prefetch). For a stream, the loop opens the log and delivers nothing.
+//!
+//! A message enters the log through `append.rs`, outside the loop. After `offset_check.rs` has ruled out open and
+//! aborted transactions, `deliver.rs` offers the message to the consumers in `deliveries.rs`, and `push.rs` sends it to
+//! the chosen consumer's gateway. The acknowledgement arrives in `commands.rs`, and `pending.rs` commits all waiting
+//! settlements as one `CursorBatch` entry. The queue's rules are enforced by `length.rs`, `dead_letters.rs` and
+//! `auto_delete.rs`.
+//!
+//! On failover (`role.rs`), the new leader reads the log's tail to recognize resent publishes (`recent_appends.rs`),
+//! and asks every live node which messages its consumers hold (`discovery.rs`). Unsettled messages that no consumer
+//! claims are redelivered. Gateways keep each settlement until it is committed, and resend it to the new leader.
 pub(crate) mod append;
 mod auto_delete;
 mod body_sizes;
@@ -57,61 +74,66 @@ use crate::delivery::served_log::{CURSOR, ServedLog};
 use crate::delivery::{Topology, proposals};
 use crate::router::Liveness;
 
-/// The most messages that one turn dead-letters or requeues.
+/// The maximum number of messages that one step of a turn handles, for example by expiring or requeuing them.
 const TURN_MAX: usize = 4_096;
-/// By default a delivery lasts as long as its consumer: Celery holds tasks for days.
+/// The default consumer timeout. In effect a delivery lasts as long as its consumer, because clients such as Celery
+/// hold tasks for days.
 const CONSUMER_TIMEOUT_MS: i64 = QUEUE_MS_MAX;
-/// The pause after a failed proposal.
+/// The delay before a failed proposal or log read is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What the other components of a log do when its leadership changes.
+/// Callbacks through which the leader loop tells the log's other components about a change of leadership.
 pub(crate) trait LeadershipHooks: Send + Sync {
-    /// Forgets the state that is valid for one term only.
+    /// Drops the cached state that is valid for only one Raft term.
     fn reset_caches(&self);
 
-    /// Commits the stream's rules to the log, if the image has newer rules. A new leader does this before it opens.
+    /// Commits a stream's rules to its log if the metadata image has newer rules. A new leader calls this before it
+    /// accepts requests.
     fn commit_rules(&self) -> BoxFuture<'_, proposals::Result<()>>;
 }
 
-/// The other components that the loop calls.
+/// The components that the leader loop depends on.
 struct Services {
     gateway: QueueGateway,
     topology: Arc<dyn Topology>,
     hooks: Arc<dyn LeadershipHooks>,
 }
 
+/// The state of the leader loop of one queue replica. None of this state is replicated.
 pub(crate) struct Leader {
     services: Services,
     log: Arc<ServedLog>,
     /// The Raft term that `deliveries` belongs to.
     term: u64,
-    /// This node leads in `term` and knows all committed entries.
+    /// Whether this node leads in `term` and knows all committed entries.
     leads: bool,
     deliveries: Deliveries,
-    /// The end of the log when messages were last delivered.
+    /// The end of the log at the last delivery pass. A higher end means that new messages have arrived.
     seen_end: i64,
     timers: Timers,
     discovery: ConsumerDiscovery,
     pending: PendingCommit,
     in_flight: Option<InFlight>,
-    /// Settlements that a full cursor refused. They wait for room, and hold up nothing else.
+    /// Settlements that were rejected because the cursor is at its size limit. They wait here until the cursor has
+    /// space, so that they do not block other settlements.
     deferred: PendingCommit,
     counting: Counting,
     background: Background,
     usage: Usage,
 }
 
-/// The reads and sends that run beside the loop, and end with its term.
+/// The asynchronous work that the leader loop polls between turns. Stepping down cancels all of it.
 #[derive(Default)]
 struct Background {
     pushes: FuturesUnordered<BoxFuture<'static, Pushed>>,
     dead_letters: Option<BoxFuture<'static, Round>>,
-    /// The read of the log's tail after a takeover. The queue opens only when it is done.
+    /// The running read of the log's tail. A new leader opens the queue only after this read has finished.
     recent: Option<BoxFuture<'static, RecentAppends>>,
-    /// Only while a queue with order by key delivers.
+    /// The state of reading message keys ahead of delivery. Only a queue that is ordered by key has this state.
     ahead: Option<LookAhead>,
     checked: OffsetCheck,
-    /// A get that waits for keys or for a check. Later commands wait behind it, since one of them may end its consumer.
+    /// A `basic.get` that waits for a read of keys or for an offset check. Later commands wait behind the get, because
+    /// one of them may remove its consumer.
     get: Option<Command>,
     deletion: Option<BoxFuture<'static, ()>>,
 }
@@ -141,7 +163,7 @@ impl Leader {
         }
     }
 
-    /// Serves until the raft is gone.
+    /// Runs the leader loop until the Raft group stops or the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let raft = self.log.local.raft().clone();
         let mut status = raft.status();
@@ -186,6 +208,7 @@ impl Leader {
         self.log.context.queue_now()
     }
 
+    /// Returns the time, by the steady clock, at which a delivery that starts at `now` times out.
     fn deadline(&self, now: Now) -> i64 {
         now.steady.saturating_add(self.timeout_ms())
     }
@@ -194,7 +217,7 @@ impl Leader {
         self.log.rules().consumer_timeout_ms.unwrap_or(CONSUMER_TIMEOUT_MS)
     }
 
-    /// Publishes the loop's statistics in the handle.
+    /// Copies the delivery statistics to the `QueueHandle`, where other tasks can read them without waking the loop.
     fn publish_stats(&self) {
         *self.log.queue_loop.stats() = self.deliveries.stats(self.timeout_ms());
     }
@@ -203,17 +226,18 @@ impl Leader {
         self.log.open.load(Ordering::Relaxed)
     }
 
-    /// Whether delivery must wait, because gateways may still claim an earlier leader's deliveries, or report the
-    /// single active consumer.
+    /// Whether a new leader must delay delivery, because gateways may still claim messages that an earlier leader
+    /// delivered, or report the single active consumer.
     fn holds_back(&self) -> bool {
         !self.discovery.is_over() && (self.has_old() || self.log.rules().single_active_consumer)
     }
 
+    /// Whether an earlier leader may have delivered messages that are still unsettled.
     fn has_old(&self) -> bool {
         self.log.cursor(|cursor| self.deliveries.has_old(cursor)) == Some(true)
     }
 
-    /// Does the work that the cursor's state and the timers make due.
+    /// Runs one pass of the leader loop: does all work that is due, then proposes the resulting cursor changes.
     fn turn(&mut self, now: Now) {
         if self.leads && self.is_open() && self.log.queue.is_stream() {
             self.forget_sources();
@@ -229,7 +253,8 @@ impl Leader {
             self.send_dead_letters();
             self.forget_sources();
             self.publish_stats();
-            // A count must not include what the next turn ends.
+            // If delivery has yielded to queued commands, counts wait too. They would otherwise include messages that
+            // the next turn expires or drops.
             if is_offered || !self.log.queue_loop.has_commands() {
                 self.answer_length_requests(now, is_offered);
             }
@@ -243,6 +268,8 @@ impl Leader {
         }
     }
 
+    /// Handles the outcome of a push to a gateway. Messages that are missing from the log can never be delivered, so
+    /// they are settled as accepted.
     fn pushed(&mut self, pushed: Pushed) {
         let Pushed { to, attachment, missing, left, outcome } = pushed;
         for offset in missing {
@@ -259,7 +286,7 @@ impl Leader {
         }
     }
 
-    /// Gives up on the nodes that did not report their consumers in time.
+    /// Stops waiting for the nodes that did not report their consumers to this new leader in time.
     fn check_discovery(&mut self) {
         let missed = self.discovery.overdue(&self.log.context.router);
         if missed.is_empty() {
@@ -276,7 +303,7 @@ impl Leader {
         self.log.cursor(|cursor| self.deliveries.missed(cursor, missed));
     }
 
-    /// Drops the gateways that are dead or silent.
+    /// Periodically drops the gateways whose nodes are dead or unresponsive, which frees their messages for redelivery.
     fn check_gateways(&mut self) {
         let me = self.log.context.node_id();
         if !self.deliveries.has_remote(me) || self.timers.gateways_checked.elapsed() < GATEWAY_CHECK_INTERVAL {
@@ -295,6 +322,7 @@ impl Leader {
         }
     }
 
+    /// Proposes the pending cursor changes as one entry, unless an entry is in flight or a retry delay is running.
     fn propose(&mut self) {
         if self.in_flight.is_some() || !self.leads || Instant::now() < self.timers.propose_at {
             return;
@@ -324,6 +352,7 @@ impl Leader {
         self.pending = rest;
     }
 
+    /// Handles the outcome of the entry in flight: updates the in-memory state after a commit, or schedules a retry.
     fn decided(&mut self, decided: Decided) {
         self.in_flight = None;
         match decided {

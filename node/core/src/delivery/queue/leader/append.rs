@@ -1,6 +1,12 @@
-//! Appends messages and dead letters on the queue's leader: checks the length limit, adds their metadata, and queues
-//! them for the partition in order. Invariant: a message is refused for the queue's length only while no append is in
-//! flight, and after consumers have taken what they can.
+//! Appends messages and dead letters on a queue's leader: detects duplicates, checks the length limit, adds metadata
+//! such as priority, delay and expiry, and submits the records to the partition in order. Publishers are confirmed
+//! after the commit.
+//!
+//! A stream's resent record names its *floor*, the lowest offset that its first copy may have. The append fails if the
+//! leader cannot search that far back and no deduplication key covers the record.
+//!
+//! Invariant: a message is rejected for the queue's length only while no append is in flight, and after consumers have
+//! taken what they can. A queue that rejects publishes therefore appends in rounds.
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -23,41 +29,42 @@ use crate::message::body_sizes;
 use crate::router::{Committed, Refused};
 use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
 
-/// The shortest life of a delayed message once it is due: the leader needs a moment to wake and offer it to consumers.
+/// The minimum TTL of a delayed message, counted from when it is due. The leader needs this time to wake up and offer
+/// the message to consumers.
 const DELAYED_TTL_MS_MIN: i64 = 100;
-/// How long a writer that asks for ids is protected from duplicates, unless the queue has a window of its own.
+/// The deduplication window for records that request a stream id, unless the queue configures its own window.
 const DEDUP_MS: i64 = 100_000;
 const FIRST_COPY_UNKNOWN: &str =
     "the leader changed, and the new leader cannot determine whether the record was stored";
 
-/// A message or a dead letter that is to be appended.
+/// A published message or a dead letter that is waiting to be appended.
 struct Arrival {
     options: PublishOptions,
     batch: Bytes,
     letter: Option<DeadLetterMeta>,
     id: Option<WantedId>,
-    /// For a resent record with an id: the lowest offset that its first copy may have.
+    /// The lowest offset at which the first copy may be stored, if this is a resent record that requests a stream id.
     floor: Option<i64>,
 }
 
-/// The length of a queue that refuses messages beyond `max`.
+/// Tracks a queue's length against its limit during one round of appends, for a queue that rejects publishes when full.
 struct Room {
     length: Length,
     max: Length,
-    /// `length` includes appends in flight, which consumers may take at once.
+    /// Whether `length` includes appends in flight. Consumers may take those at once, so the real length may be lower.
     is_upper_bound: bool,
 }
 
 impl Room {
-    /// Counts the message in, if it fits.
+    /// Returns whether the message fits within the length limit and, if so, adds it to the tracked length.
     fn admits(&mut self, arrival: &Arrival) -> bool {
-        // A delayed message is not ready.
+        // Only ready messages count toward the limit, and a delayed message is not ready.
         if arrival.options.delay_ms > Some(0) {
             return true;
         }
 
         let mut length = Length { messages: self.length.messages + 1, ..self.length };
-        // A dead letter that is larger than the limit would wait for ever, so it passes when the queue is empty.
+        // A dead letter that is larger than the limit would be retried forever, so an empty queue accepts it.
         let is_alone = arrival.letter.is_some() && self.length.messages == 0;
         if self.max.bytes < u64::MAX {
             length.bytes += body_sizes(&arrival.batch).iter().map(|(_, bytes)| bytes).sum::<u64>();
@@ -73,41 +80,47 @@ impl Room {
 }
 
 enum Taken {
-    /// A duplicate of a message in the log.
+    /// The message is a duplicate of a message in the log, whose position is included if known.
     Known(Option<Position>),
-    /// It is queued for the partition.
+    /// The message has been submitted to the partition and is waiting for its commit.
     Queued {
         outcome: oneshot::Receiver<Result<Committed, Refused>>,
         bytes: usize,
-        /// The queue is full: the message is dead-lettered and its publisher is refused.
+        /// Whether the queue is full, so that the message is stored only to be dead-lettered and the publish is
+        /// rejected.
         surplus: bool,
-        /// The batch has a mark by which the next leader recognises a duplicate.
+        /// Whether the batch carries a gateway's mark, by which the next leader can recognize a resent copy.
         marked: bool,
     },
 }
 
 impl ServedLog {
-    /// The limit of a queue that refuses messages beyond it.
+    /// Returns the length limit beyond which publishes are rejected, or `None` if the queue has no limit or drops its
+    /// oldest messages instead.
     fn refuses_beyond(&self) -> Option<Length> {
         let rules = self.rules();
         Length::max_of(&rules).filter(|_| rules.overflow != Overflow::DropHead)
     }
 
-    /// Whether a message that the queue is too full for goes to dead letters.
+    /// Whether a message that the full queue rejects is also dead-lettered (`reject-publish-dlx`).
     fn dead_letters_overflow(&self, options: &PublishOptions) -> bool {
         let arguments = self.rules();
         let may = arguments.overflow == Overflow::RejectPublishDlx && arguments.dead_letter_exchange.is_some();
         may && !options.is_kept
     }
 
-    /// Whether a committed message has the same deduplication key. Only apply can tell that message's id.
+    /// Whether a committed message has the same deduplication key as `arrival`. Always false if `arrival` requests a
+    /// stream id, because the original's id is determined only when the entry is applied.
     fn knows(&self, arrival: &Arrival, now_ms: i64) -> bool {
         let key = arrival.options.key.filter(|_| arrival.id.is_none() && self.rules().dedup_ms.is_some());
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
-    /// What the strings' log knows of the resent ones among its arrivals. It forgets the keys of old writes, and a
-    /// second `SET` would undo a later one, or lose against its own first copy.
+    /// Looks up the first copies of resent writes to the log of Redis strings. Returns `None` for other logs, or if no
+    /// arrival is a resend.
+    ///
+    /// That log forgets the deduplication keys of old writes. A `SET` that was applied twice would undo a later write,
+    /// or fail its condition against its own first copy.
     fn resent_strings(&self, arrivals: &VecDeque<Arrival>) -> Option<Arc<RecentAppends>> {
         if self.queue.kind() != LogKind::RedisStrings || planted::is(Bug::ResendJudgedAnew) {
             return None;
@@ -120,14 +133,15 @@ impl ServedLog {
         self.local.raft().partition(|machine| Arc::new(RecentAppends::of_keys(machine, &resent)))
     }
 
-    /// An entry names its writer's trim only where the stream's bound asks for it.
+    /// Removes the writer's announcement of a trim from `id`, unless the stream is so close to its size limit that the
+    /// state machine needs the announcement.
     fn needed_of(&self, id: WantedId) -> WantedId {
         let uses_spare = || self.local.raft().partition(|machine| machine.stream().uses_spare()) == Some(true);
         if matches!(id, WantedId::Trimming { .. }) && !uses_spare() { id.without_trim() } else { id }
     }
 
-    /// Combines the message's options with the queue's rules. Dead letters are not deduplicated by key, since they may
-    /// come back.
+    /// Builds the metadata that is stored with a message from its publish options and the queue's rules. Dead letters
+    /// are not deduplicated by key, because they may legitimately return to a queue.
     fn note(&self, arrival: &Arrival, now_ms: i64) -> MessageMeta {
         let Arrival { options, letter, id, .. } = *arrival;
         let arguments = self.rules();
@@ -158,7 +172,10 @@ impl ServedLog {
         }
     }
 
-    /// Appends messages to the queue that is led here. `floors` has one for each message, or is empty.
+    /// Appends messages to a queue that this node leads, and yields one outcome per message after the commit.
+    ///
+    /// `floors` is empty or has one entry per message: for a resent record, the lowest offset that its first copy may
+    /// have.
     pub(crate) fn publish(
         self: Arc<Self>,
         options: impl IntoIterator<Item = (PublishOptions, Option<WantedId>)>,
@@ -173,7 +190,7 @@ impl ServedLog {
         self.append_all(arrivals.collect())
     }
 
-    /// Appends dead letters of other queues. A source keeps those that are refused, and sends them again.
+    /// Appends dead letters from other queues. The source queue keeps any rejected dead letters and sends them again.
     pub(crate) fn append_dead_letters(
         self: Arc<Self>,
         letters: &[DeadLetter],
@@ -194,7 +211,8 @@ impl ServedLog {
         let taken = self.queue_some(&mut arrivals, None);
         Box::pin(async move {
             let outcomes = committed(&self, taken).await;
-            // The count waits for a turn with these messages, so the publisher's next command sees the limit kept.
+            // The recount returns after the leader loop has processed these messages, so the publisher's next command
+            // sees the length limit enforced.
             if Length::max_of(&self.rules()).is_some() {
                 self.queue_loop.ask(Command::Recount).await;
             }
@@ -202,7 +220,8 @@ impl ServedLog {
         })
     }
 
-    /// Appends in rounds: what surely fits, then what fits once consumers have had their turn.
+    /// Appends to a queue that rejects publishes beyond `max`. Each round appends the messages that certainly fit,
+    /// waits for their commit, and measures the length again after consumers have taken what they can.
     async fn append_within(self: Arc<Self>, mut arrivals: VecDeque<Arrival>, max: Length) -> Vec<Appended> {
         let _alone = self.queue_loop.admitting.lock().await;
         let count = arrivals.len();
@@ -220,7 +239,8 @@ impl ServedLog {
         outcomes
     }
 
-    /// Queues or refuses the arrivals, up to the first whose fate depends on those before it.
+    /// Submits or rejects messages from the front of `arrivals`, and returns one result for each. Stops at the first
+    /// message that fits only if consumers take earlier ones, and leaves that message for the next round.
     fn queue_some(&self, arrivals: &mut VecDeque<Arrival>, mut room: Option<Room>) -> Vec<Result<Taken, Unpublished>> {
         let now = self.context.clock.now();
         let of_strings = self.resent_strings(arrivals);
@@ -229,7 +249,8 @@ impl ServedLog {
         let is_crowded = self.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
         let mut outcomes = Vec::with_capacity(arrivals.len());
         let mut failed: Option<Unpublished> = None;
-        // With a wrong clock, the first copy of a resent record may be among those that looked too old to read.
+        // If a clock is wrong, the first copy of a resent record may be in the part of the tail that the takeover
+        // skipped as too old. Read that part, and make the gateway retry.
         if appended.is_partial() && arrivals.iter().any(|arrival| arrival.id.is_some()) {
             self.queue_loop.read_tail();
             failed = Some(Unpublished::NotHere);
@@ -248,8 +269,8 @@ impl ServedLog {
                 continue;
             }
 
-            // Apply recognises a record with a key, within its window. Any other resend fails rather than risk a second
-            // copy.
+            // The state machine recognizes a duplicate by its key within the deduplication window. Any other resend
+            // fails if its first copy cannot be ruled out, rather than risk storing a second copy.
             let mut note = self.note(&arrival, now.latest_ms);
             let is_left_to_apply = note.once.is_some() && !is_strings;
             if failed.is_none() && !is_left_to_apply && arrival.floor.is_some_and(|floor| !appended.covers(floor)) {
@@ -273,7 +294,7 @@ impl ServedLog {
                 None if is_full => Err(Unpublished::Full),
                 None => self.queue_up(batch, note),
             };
-            // What follows a message that will be sent again must not overtake it.
+            // If this message will be resent, fail the following messages too, so that they do not overtake it.
             failed = taken.as_ref().err().filter(|error| **error != Unpublished::Full || letter.is_some()).cloned();
             outcomes.push(taken);
         }
@@ -298,7 +319,7 @@ impl ServedLog {
     }
 }
 
-/// Waits for the outcome of each message.
+/// Waits until every submitted message has been committed or has failed, and returns the outcomes in order.
 async fn committed(log: &ServedLog, all: Vec<Result<Taken, Unpublished>>) -> Vec<Appended> {
     join_all(all.into_iter().map(|taken| outcome(log, taken))).await
 }
@@ -313,7 +334,8 @@ async fn outcome(log: &ServedLog, taken: Result<Taken, Unpublished>) -> Appended
     }
 
     let outcome = outcome.await.unwrap_or(Err(Refused::Unknown(None)));
-    // Resending is safe: the next leader recognises the mark.
+    // Even if the outcome is unknown, the gateway can safely resend a marked batch: the next leader recognizes the
+    // mark.
     if marked && matches!(outcome, Err(Refused::Unknown(_))) {
         return Err(MAYBE_APPENDED);
     }

@@ -1,11 +1,13 @@
-//! Deletes a queue that is not used: an auto-delete queue after its last consumer, any queue after its `x-expires`.
+//! Deletes unused queues: an auto-delete queue after its last consumer leaves, and any queue after its `x-expires`.
 //!
-//! The leader closes the queue, commits a deletion mark to the queue's log, and only then asks the controller to delete
-//! the queue. A later leader finds the mark, keeps the queue closed and repeats the request. Gateways retry at a closed
-//! queue until it has left their metadata, so a late deletion never hits a queue that was renewed (ADR 037).
+//! The leader closes the queue, commits a *deletion mark* to the queue's log, and only then asks the controller to
+//! delete the queue. A later leader finds the mark, keeps the queue closed and repeats the request. A declaration is
+//! either *renewed* by the leader of an open queue, which postpones the deletion, or is retried until the queue has
+//! left the metadata image and then creates a new queue. A late deletion therefore never hits a renewed queue (ADR
+//! 037).
 //!
-//! Invariant: no consumer of an auto-delete queue gets consume-ok before the next leader could tell that there was one
-//! (`cursor_config`); and no queue goes before its dead letters.
+//! Invariants: a consumer of an auto-delete queue gets `basic.consume-ok` only after the next leader could tell that
+//! the queue had a consumer (`cursor_config.rs`). A queue is not deleted before its dead letters have been sent.
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -17,23 +19,24 @@ use super::{Leader, RETRY_DELAY, ReplySender};
 use crate::delivery::MISSING_QUEUE_TIMEOUT;
 use crate::rpc::queues::Response;
 
-/// The delay after a deletion that the controller has not confirmed.
+/// The delay before retrying a deletion that the controller has not confirmed.
 const DELETION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Usage {
-    /// The queue had consumers in this term or, if it is auto-delete, in an earlier one.
+    /// Whether the queue has had consumers in this term or, for an auto-delete queue, in an earlier term.
     pub(super) had_consumers: bool,
-    /// The queue is closed for deletion.
+    /// Whether the leader has closed the queue in order to delete it.
     pub(super) ending: bool,
 }
 
 impl Leader {
-    /// Answers a gateway that reported its consumers.
+    /// Responds to a gateway's report of its consumers. For the first consumer of an auto-delete queue, the response
+    /// waits until the cursor has recorded that the queue had a consumer.
     pub(super) fn answer_consumers(&mut self, responder: ReplySender, answer: Response) {
         self.usage.had_consumers |= self.deliveries.has_consumers();
         let spec = &self.log.queue.spec;
-        // An exclusive queue has no next leader.
+        // An exclusive queue never fails over, so its consumers need not wait for the commit.
         if spec.auto_delete && spec.exclusive.is_none() && self.missing_config().is_some() {
             self.pending.answer_after_commit(responder, answer);
         } else {
@@ -41,10 +44,12 @@ impl Leader {
         }
     }
 
-    /// Renews the queue for a declaration. Returns whether the next leader would keep the queue too.
+    /// Postpones the queue's automatic deletion because a client has declared it. Returns whether the next leader would
+    /// keep the queue too; the declaration must wait until then.
     ///
-    /// An auto-delete queue stays open after its last consumer while dead letters or a silent node delay its deletion.
-    /// The delay has no bound, so a declaration cancels the deletion, and the queue waits for a new first consumer.
+    /// An auto-delete queue stays open after its last consumer while dead letters or an unresponsive node delay its
+    /// deletion. That delay has no bound, so a declaration cancels the deletion, and the queue waits for a new first
+    /// consumer.
     pub(super) fn renew(&mut self) -> bool {
         self.timers.used = Instant::now();
         if !self.log.queue.spec.auto_delete || self.deliveries.has_consumers() {
@@ -56,7 +61,7 @@ impl Leader {
         !may_change && self.missing_config().is_none()
     }
 
-    /// Closes the queue if its deletion is due.
+    /// Closes the queue and prepares the entry that must precede its deletion, if automatic deletion is due.
     pub(super) fn end_if_unused(&mut self) {
         if self.deliveries.has_consumers() {
             self.timers.used = Instant::now();
@@ -65,7 +70,7 @@ impl Leader {
             return;
         }
 
-        // A topic that outlives the queue may pass its cursor on to a new queue, which has had no consumers.
+        // Reset `had_consumers`, because a topic that outlives the queue may pass the cursor on to a new queue.
         self.usage = Usage { had_consumers: false, ending: true };
         self.log.open.store(false, Ordering::Release);
         self.counting.requests.clear();
@@ -76,7 +81,8 @@ impl Leader {
         self.pending.open(config);
     }
 
-    /// Asks the controller to delete the queue, once the entry of [`Self::end_if_unused`] is committed.
+    /// Starts asking the controller to delete the queue. Call this only after the entry that `end_if_unused` prepared
+    /// has been committed.
     pub(super) fn start_deletion(&mut self) {
         if self.background.deletion.is_some() {
             return;
@@ -89,15 +95,16 @@ impl Leader {
             while !context.is_deleted(&queue) && !topology.delete(queue.clone()).await {
                 sleep(DELETION_RETRY_DELAY).await;
             }
-            // The keeper ends the leader's loop, unless an equal queue takes over the same topic before it looks.
+            // The supervisor normally stops the leader loop now. This wait ends only if an identical queue is declared
+            // on the same topic before the supervisor notices the deletion.
             while context.is_deleted(&queue) {
                 sleep(RETRY_DELAY).await;
             }
         }));
     }
 
-    /// When to delete the queue, if nothing happens until then. A new leader waits for `MISSING_QUEUE_TIMEOUT`
-    /// while a node has not reported its consumers.
+    /// Returns when the queue is to be deleted if it stays unused, or `None` if no deletion can be scheduled now. While
+    /// an unresponsive node may have consumers, the time is at least `MISSING_QUEUE_TIMEOUT` after the takeover.
     pub(super) fn unused_at(&self) -> Option<Instant> {
         if self.usage.ending || self.deliveries.has_consumers() {
             return None;
@@ -116,8 +123,8 @@ impl Leader {
         })
     }
 
-    /// Whether dead letters have yet to leave, counting messages whose death is not committed, and those that a
-    /// transaction keeps from expiring.
+    /// Whether the queue may still have dead letters to send. This includes messages whose rejection or expiry is not
+    /// committed yet, and messages that an open transaction keeps from expiring.
     fn has_dead_letters(&self) -> bool {
         let settles = !self.pending.is_empty() || self.in_flight.is_some() || !self.deferred.is_empty();
         let has_letters = self.log.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true);
@@ -126,7 +133,8 @@ impl Leader {
     }
 }
 
-/// Runs the deletion, if there is one. Returns only if a new queue has replaced the deleted one in the same topic.
+/// Drives the queue's deletion, if one has started. Completes only if a new queue has replaced the deleted queue on the
+/// same topic.
 pub(super) async fn replaced(deletion: &mut Option<BoxFuture<'static, ()>>) {
     match deletion {
         Some(deletion) => deletion.await,

@@ -1,6 +1,9 @@
-//! The sizes of the bodies in a queue with a limit in bytes. The leader reads them from the log, in order. Bounded: 16
-//! bytes for each unsettled message, twice over between two clean-ups. Invariant: a message that is not measured yet
-//! counts as empty, so a sum is never too high.
+//! Tracks the sizes of the message bodies in a queue with `x-max-length-bytes`.
+//!
+//! The sizes are not replicated, so the leader reads them from the log in offset order. They take 16 bytes per
+//! unsettled message, and up to twice as much between cleanups.
+//!
+//! Invariant: a message that has not been measured yet counts as empty, so a sum is never too high.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,21 +16,21 @@ use super::{RETRY_DELAY, ServedLog, TURN_MAX};
 use crate::delivery::records::Visibility;
 use crate::message::body_sizes;
 
-/// Bytes of one read, unless one batch has more.
+/// The byte limit of one log read for measuring bodies. A single larger batch is still read.
 const READ_BYTES: usize = 4 << 20;
 
-/// The outcome of one read.
+/// The body sizes that one log read found for the offsets below `upto`.
 struct Measured {
-    /// Offsets and the bytes of their bodies, ascending.
+    /// Pairs of an offset and its body size in bytes, in ascending offset order.
     bodies: Vec<(i64, u64)>,
     upto: i64,
 }
 
 #[derive(Default)]
 pub(super) struct BodySizes {
-    /// Offsets, each with the bytes of its body and of all before it.
+    /// Prefix sums: each measured offset with the total size of its body and of all bodies listed before it.
     sums: Vec<(i64, u64)>,
-    /// Each unsettled offset below this one is in `sums`.
+    /// Every unsettled message below this offset has been measured and is in `sums`.
     upto: i64,
     /// The end of the log when measuring began.
     backlog_end: i64,
@@ -39,13 +42,14 @@ impl BodySizes {
         Self { upto: cursor.state().floor, backlog_end: cursor.state().next, ..Self::default() }
     }
 
-    /// Whether the messages below `end` will be measured within a read or two. A backlog may take minutes.
+    /// Whether messages below `end` are still unmeasured but will be measured within a read or two, and so are worth
+    /// waiting for. Measuring a large backlog may take minutes.
     pub(super) fn is_about_to_reach(&self, end: i64) -> bool {
         let backlog_left = self.backlog_end - self.upto;
         self.upto < end && backlog_left <= TURN_MAX as i64
     }
 
-    /// Starts to read the next messages, unless a read is under way.
+    /// Starts to read the sizes of the next unmeasured messages, unless a read is running.
     pub(super) fn measure(&mut self, log: &Arc<ServedLog>, cursor: &AckSet) {
         let next = cursor.state().next;
         if self.reading.is_some() || self.upto >= next {
@@ -61,7 +65,7 @@ impl BodySizes {
         }
     }
 
-    /// Waits for the read that is under way, and notes its sizes. Cancel safe.
+    /// Waits for the running read and records its sizes. Stays pending if no read is running. Cancel safe.
     pub(super) async fn measured(sizes: &mut Option<Self>) {
         let Some(sizes) = sizes else { return std::future::pending().await };
         let Some(reading) = &mut sizes.reading else { return std::future::pending().await };
@@ -82,6 +86,7 @@ impl BodySizes {
         }
     }
 
+    /// Rebuilds `sums` without the settled messages, once those clearly outnumber the unsettled messages.
     fn forget_settled(&mut self, cursor: &AckSet) {
         if self.sums.len() as u64 <= 2 * cursor.needed_in(0, self.upto) + TURN_MAX as u64 {
             return;
@@ -96,12 +101,15 @@ impl BodySizes {
         self.sums.partition_point(|(known, _)| *known < offset)
     }
 
+    /// Returns the total size of the measured bodies below `offset`.
     fn below(&self, offset: i64) -> u64 {
         self.sums[..self.count_below(offset)].last().map_or(0, |(_, sum)| *sum)
     }
 
-    /// The bytes of the unsettled messages of `from..to`. The marker of each transaction ends a run of them, so a
-    /// stretch in which no measured message is settled is summed at once.
+    /// Returns the total body size of the unsettled messages in `from..to`.
+    ///
+    /// Every transaction marker interrupts a run of unsettled offsets, so there may be very many runs. A large range is
+    /// therefore bisected, and any part in which no measured message is settled is summed in one step.
     fn unsettled(&self, cursor: &AckSet, from: i64, to: i64) -> u64 {
         if to - from <= TURN_MAX as i64 {
             return cursor.pinned(from, to).map(|(from, to)| self.below(to) - self.below(from)).sum();
@@ -114,12 +122,13 @@ impl BodySizes {
         self.unsettled(cursor, from, middle) + self.unsettled(cursor, middle, to)
     }
 
-    /// The bytes of one body.
+    /// Returns the body size of the message at `offset`, or zero if the message has not been measured.
     pub(super) fn of(&self, offset: i64) -> u64 {
         self.below(offset + 1) - self.below(offset)
     }
 
-    /// The bytes of the messages below `end` that are ready and not taken.
+    /// Returns the total body size of the ready messages below `end` that are neither held by a consumer nor being
+    /// settled.
     pub(super) fn ready(&self, cursor: &AckSet, dispatch: &Dispatch, end: i64, now_ms: i64) -> u64 {
         let untaken = dispatch.untaken(cursor.state().floor, self.upto.min(end));
         let unsettled: u64 = untaken.map(|(from, to)| self.unsettled(cursor, from, to)).sum();
@@ -129,7 +138,8 @@ impl BodySizes {
     }
 }
 
-/// Measures the first of these ascending offsets, and as many more as one read holds.
+/// Measures the bodies of as many of the ascending, non-empty `offsets` as fit into one read. After a read error,
+/// sleeps and reports no progress.
 async fn read(log: Arc<ServedLog>, offsets: Vec<i64>) -> Measured {
     let Ok(found) = log.context.records().records_among(Visibility::Unaborted, &log.local, &offsets, READ_BYTES).await
     else {

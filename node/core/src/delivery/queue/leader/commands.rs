@@ -1,5 +1,7 @@
-//! Carries out the commands that reach a queue's leader through its handle. A command that changes the cursor is only
-//! noted here, and answered after its commit. Never waits.
+//! Executes the commands that reach a queue's leader through its `QueueHandle`.
+//!
+//! No handler blocks the loop. A command that changes the cursor is only added to the pending entry here, and gets its
+//! response after that entry commits.
 use model::NodeId;
 use model::cursor::ackset::Verdict;
 use tokio::sync::mpsc;
@@ -14,7 +16,7 @@ use crate::delivery::queue::responses::NotAdmitted;
 use crate::rpc::queues::{Response, Settled};
 
 impl Leader {
-    /// Handles `first` and the commands queued behind it.
+    /// Handles `first` and up to `COMMANDS_MAX` queued commands. Stops early if a `basic.get` has to wait for a read.
     pub(super) fn take_batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) {
         self.take(first);
         for _ in 0..COMMANDS_MAX {
@@ -30,7 +32,7 @@ impl Leader {
         self.background.get.is_some()
     }
 
-    /// Handles the waiting get again, after a read that may have found a message for it.
+    /// Retries the waiting `basic.get`, if any, after a log read that may have found a message for it.
     pub(super) fn resume_get(&mut self, commands: &mut mpsc::Receiver<Command>) {
         if let Some(get) = self.background.get.take() {
             self.take_batch(get, commands);
@@ -50,7 +52,8 @@ impl Leader {
         if !is_own && !matches!(command, Command::Peek { .. } | Command::View { .. }) {
             self.timers.used = Instant::now();
         }
-        // A get or a purge must not take what a waiting consumer or a rule of the queue would have taken before it.
+        // Deliver and enforce the queue's rules first. A get or a purge must not take a message that would already have
+        // gone to a waiting consumer, expired, or been dropped by the length limit.
         if matches!(command, Command::Get { .. } | Command::Purge(_)) {
             if self.holds_back() {
                 return command.refuse();
@@ -107,11 +110,14 @@ impl Leader {
         }
     }
 
+    /// Queues a request for the queue's length, to which a later turn responds.
     fn ask(&mut self, question: LengthRequest) {
         let end = self.log.cursor(|cursor| cursor.state().next).unwrap_or_default();
         self.counting.requests.push((end, question));
     }
 
+    /// Applies a gateway's report of its consumers. The response lists the rejected consumers, or is `NotHere` if the
+    /// gateway's attachment is stale.
     fn sync_consumers(&mut self, synced: &ConsumerSync, deadline: i64) -> Response {
         let from = synced.from;
         let phase = if self.discovery.awaits_other_than(from) {
@@ -144,7 +150,7 @@ impl Leader {
             }
         });
 
-        // A resent settlement may already be pending or in flight; its reply waits for that commit.
+        // A resent settlement may already be pending or in flight. The response must then wait for that commit.
         match &mut self.in_flight {
             Some(in_flight) if self.pending.settlements() == 0 => in_flight.reply_when_committed(responder),
             _ => self.pending.reply_when_committed(responder),

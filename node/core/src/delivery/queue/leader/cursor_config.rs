@@ -1,7 +1,9 @@
-//! Translates a queue's rules, and whether the queue had consumers, to the config that its cursor stores, and back.
-//! The stored config has no field for `had_consumers`, and its bytes cannot change. A backoff of zero stands for it,
-//! which behaves like no backoff. A queue with delayed retry needs the backoff itself, and cannot store the fact.
-//! A negative backoff, which no argument or policy can set, marks the queue for deletion (ADR 037).
+//! Translates between a queue's rules and the config that its replicated cursor stores.
+//!
+//! The stored format cannot change, so two more facts are encoded in its backoff field. A backoff of zero, which
+//! behaves like no backoff, means that the queue has had consumers. A queue with delayed retry needs the field for its
+//! real backoff and cannot store this fact. A negative backoff, which no argument or policy can set, marks the queue
+//! for deletion (ADR 037).
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Backoff, Config};
 
@@ -20,6 +22,7 @@ pub(super) fn had_consumers(rules: &Arguments, stored: &Config) -> bool {
     rules.retry.is_none() && stored.backoff == Some(HAD_CONSUMERS)
 }
 
+/// Returns `config` with the deletion mark, which keeps every later leader from opening the queue.
 pub(super) fn marked(config: Config) -> Config {
     Config { backoff: Some(DELETION_MARK), ..config }
 }

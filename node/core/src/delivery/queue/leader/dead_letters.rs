@@ -1,4 +1,7 @@
-//! When a queue's leader sends its dead letters, and forgets the deleted sources of those that it has taken.
+//! Schedules the rounds in which a queue's leader sends its dead letters, and cleans up after deleted source queues.
+//!
+//! Dead-lettering happens exactly once: a *source* numbers its dead letters for each target queue, and the target
+//! ignores numbers that it has seen. The target keeps those numbers until the source has been deleted.
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -8,12 +11,13 @@ use tokio::time::Instant;
 use super::{CURSOR, Leader, TURN_MAX};
 use crate::delivery::dead_letters::{self, QueueOutbox, Round};
 
-/// How often sources of dead letters are checked, and how long a deleted one is remembered, so that its last letters
-/// arrive first.
+/// How often the leader checks for deleted sources of dead letters. A deleted source is also remembered for this long,
+/// so that its last dead letters arrive before its deduplication state is dropped.
 const FORGET: Duration = Duration::from_secs(60);
 
 impl Leader {
-    /// A round of dead letters waits until the last round's commands are committed; it would otherwise repeat them.
+    /// Whether dead letters are waiting and a round of sending may start. The previous round's cursor commands must be
+    /// committed first, or the new round would repeat them.
     pub(super) fn may_send_dead_letters(&self) -> bool {
         let idle = self.background.dead_letters.is_none() && self.in_flight.is_none() && self.pending.is_empty();
         idle && self.log.cursor(|cursor| cursor.counts(0).dead_pending > 0) == Some(true)
@@ -44,7 +48,8 @@ impl Leader {
         }
     }
 
-    /// Forgets deleted sources of dead letters. That is safe because group ids are never reused.
+    /// Periodically drops the deduplication state of deleted queues that have sent dead letters to this queue. This is
+    /// safe because Raft group ids are never reused.
     pub(super) fn forget_sources(&mut self) {
         if self.timers.sources_checked.elapsed() < FORGET {
             return;
@@ -68,7 +73,7 @@ impl Leader {
     }
 }
 
-/// Waits for the round that is under way.
+/// Waits for the running round of sending dead letters, or forever if there is none.
 pub(super) async fn ended(round: &mut Option<BoxFuture<'static, Round>>) -> Round {
     match round {
         Some(round) => round.await,

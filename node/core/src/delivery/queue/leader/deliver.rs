@@ -1,5 +1,7 @@
-//! One turn over a queue's messages: requeues overdue deliveries, delivers, then applies expiry and the length limit.
-//! Invariant: waiting consumers are offered a message before a rule of the queue can end it.
+//! The delivery pass of a queue's leader: requeues timed-out deliveries, delivers ready messages, and then enforces
+//! message expiry and the length limit.
+//!
+//! Invariant: a message is offered to the waiting consumers before it can expire or be dropped.
 use std::time::Duration;
 
 use model::cursor::ackset::{AckSet, Verdict};
@@ -8,14 +10,17 @@ use tokio::time::Instant;
 
 use super::{CURSOR, Leader, Now, TURN_MAX, pending};
 
-/// Between two warnings about one queue.
+/// The minimum interval between two warnings that a queue has too many unacknowledged messages.
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
 
 impl Leader {
-    /// Returns whether consumers have taken all that they can, so that the ready messages are those that wait.
-    /// With `commands_first`, new messages wait for the commands that are queued.
+    /// Delivers ready messages, then enforces message expiry and the length limit. With `commands_first`, delivery is
+    /// skipped if new messages have arrived while commands are queued.
+    ///
+    /// Returns whether the pass was complete, so that the remaining ready messages are those that no consumer can take.
     pub(super) fn deliver_and_enforce(&mut self, now: Now, commands_first: bool) -> bool {
-        // Held messages neither expire nor count towards the length, so they must be known first.
+        // Messages that consumers hold neither expire nor count toward the length, so a new leader must first learn
+        // which messages are held.
         if self.holds_back() {
             return false;
         }
@@ -28,19 +33,21 @@ impl Leader {
             let Some(cursor) = machine.cursor(CURSOR) else { return false };
             self.check_offsets(machine, cursor);
 
-            // An acknowledgement or a cancel that was sent before a publish counts for that message, even if the
-            // commit overtakes this loop. No message is applied while the cursor is locked, so the check misses none.
+            // An acknowledgement or a cancel that a client sent before a publish must take effect before that message
+            // is delivered, even if the publish commits first. No entry is applied while the cursor is locked, so this
+            // check cannot miss a new message.
             let end = cursor.state().next;
             if commands_first && end > self.seen_end && log.queue_loop.has_commands() {
                 return false;
             }
             self.seen_end = end;
 
-            // A message that came after the turn began would not look expired by the turn's time.
+            // Read the clock again: a message that arrived after the turn began would not look expired at the turn's
+            // start time.
             let now = self.now();
             let is_offered = !self.is_requeuing() && self.deliveries.deliver(cursor, now, deadline);
             let has_expired = self.expire(cursor, now);
-            // A full cursor takes no more dead messages for now.
+            // Deferred settlements mean that the cursor is full and cannot record more dead messages yet.
             if is_offered && has_expired && self.deferred.is_empty() {
                 self.drop_surplus(cursor, now);
             }
@@ -49,7 +56,8 @@ impl Leader {
         is_offered == Some(true)
     }
 
-    /// Requeues the deliveries that are past the consumer timeout. It is no failure if a node was the slow side.
+    /// Requeues the deliveries that have exceeded the consumer timeout. A timeout does not count as a failed delivery
+    /// if a node, rather than the consumer, may have caused it.
     fn take_back_overdue(&mut self, now: Now) {
         if self.deliveries.next_deadline().is_none_or(|deadline| deadline > now.steady) {
             return;
@@ -58,14 +66,16 @@ impl Leader {
         self.deliveries.renew(deadline);
 
         let router = &self.log.context.router;
-        // In a disk alarm, an acknowledgement may wait behind a blocked publish.
+        // The consumer is not at fault if this process has just been paused, or during a disk alarm, when an
+        // acknowledgement may be stuck behind a blocked publish.
         let is_slow = router.tick().is_some() || !self.log.context.disk_alarms().is_empty();
         for (offset, counted) in self.deliveries.overdue(now, TURN_MAX, |node| !is_slow && router.is_alive(node)) {
             self.pending.settle(offset, Verdict::Release { counted, delay_ms: None });
         }
     }
 
-    /// Settles ready messages by a rule of the queue.
+    /// Settles ready messages that have expired or exceed the length limit. They are marked as taken, so that they are
+    /// not delivered before the settlement commits.
     pub(super) fn end_messages(&mut self, offsets: Vec<i64>, verdict: Verdict) {
         for offset in offsets {
             self.deliveries.dispatch().take(offset);
@@ -73,7 +83,8 @@ impl Leader {
         }
     }
 
-    /// Frees messages whose settlement is committed, one range for each. Those that are still live are delivered again.
+    /// Stops tracking the messages whose settlements have been committed. Each range covers one message. Messages that
+    /// are still live in the cursor, such as requeued ones, can be delivered again.
     pub(super) fn applied(&mut self, ranges: Vec<(i64, i64)>) {
         let dispatch = self.deliveries.dispatch();
         self.log.cursor(|cursor| {
@@ -87,8 +98,8 @@ impl Leader {
         });
     }
 
-    /// Lets consumers exceed their share from storage level 3 on, where any node can take such a queue over. Warns when
-    /// the queue reaches `QUEUE_HELD_MAX`.
+    /// Lets a consumer hold more than `CONSUMER_HELD_SHARE` messages once the cluster is at storage level 3, where
+    /// every node can take over such a queue. Logs a warning when the queue reaches `QUEUE_HELD_MAX`.
     fn watch_held(&mut self) {
         let held = self.deliveries.dispatch().in_flight();
         if self.log.context.image().has_level3() {
@@ -105,7 +116,8 @@ impl Leader {
         }
     }
 
-    /// Returns false if expired messages may be left for a later turn.
+    /// Settles the ready messages whose TTL has passed, unless the cursor is full. Returns false if `TURN_MAX` was
+    /// reached, so that expired messages may remain for a later turn.
     fn expire(&mut self, cursor: &AckSet, now: Now) -> bool {
         if cursor.next_expiry().is_none_or(|time| time > now.wall) || !self.deferred.is_empty() {
             return true;
@@ -120,12 +132,13 @@ impl Leader {
         is_all
     }
 
+    /// Whether any pending or in-flight settlement has a verdict that matches the predicate.
     fn is_settling(&self, verdict: impl Fn(Verdict) -> bool + Copy) -> bool {
         self.pending.settles(verdict) || self.in_flight.as_ref().is_some_and(|in_flight| in_flight.settles(verdict))
     }
 
-    /// Whether an undelayed requeue awaits its commit.
-    /// Delivery pauses meanwhile, so that later messages do not overtake it.
+    /// Whether a requeue without a delay is waiting for its commit. Delivery pauses during that time, so that later
+    /// messages do not overtake the requeued message.
     fn is_requeuing(&self) -> bool {
         let waits = self.log.rules().retry.is_some();
         self.is_settling(|verdict| match verdict {

@@ -1,6 +1,11 @@
-//! The leader's unreplicated state: gateways, their consumers, and which consumer holds which message. This file gives
-//! messages to consumers and judges their settlements. Pure: the caller passes time and cursor.
-//! Bounded: deliveries by credit, unsent ones by `OUTBOX_MAX`.
+//! The unreplicated state of a queue's leader: the gateways, their consumers, and which consumer holds which message.
+//!
+//! This file assigns messages to consumers and validates their settlements. An assigned message waits in the *outbox*
+//! of the consumer's gateway until a *push*, one request to that gateway, carries it away. An *attachment* identifies
+//! one registration of a gateway with the leader.
+//!
+//! The code does no I/O; the caller passes the time and the cursor. Deliveries are bounded by the consumers' credit,
+//! and unsent deliveries by `OUTBOX_MAX`.
 mod consumers;
 mod eligibility;
 mod liveness;
@@ -22,15 +27,15 @@ use crate::delivery::queue::sync_state::Rank;
 use crate::rpc::channels::ConsumerKey;
 use crate::rpc::queues::{Attachment, Settled};
 
-/// Messages that were given to consumers and did not leave for their gateways yet.
+/// The maximum number of messages, over all gateways, that are assigned to consumers but not yet sent.
 const OUTBOX_MAX: usize = 1_024;
-/// Stands in for the consumer when a message without a holder is settled.
+/// The placeholder consumer that is used to settle a message that no consumer holds.
 const NOBODY: ConsumerId = ConsumerId(0);
 
-/// A message on its way to a consumer.
+/// A delivery that the leader has assigned to a consumer and must send to the consumer's gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outgoing {
-    /// The consumer's number at its gateway.
+    /// The number by which the gateway identifies the consumer.
     pub(super) consumer: u64,
     pub(super) offset: i64,
     pub(super) failures: u32,
@@ -55,29 +60,29 @@ impl Consumer {
     }
 }
 
-/// A node with consumers.
+/// The leader's state for one node whose clients consume from the queue.
 struct Gateway {
     attachment: Attachment,
     consumers: BTreeMap<u64, ConsumerId>,
     outbox: VecDeque<Outgoing>,
-    /// A push is on its way.
+    /// Whether a push to this gateway is in flight.
     pushing: bool,
     pushes: u64,
-    /// The boot id of the gateway's process, once known.
+    /// The boot id of the gateway's process, once known. A different id means that the process has restarted.
     boot: Option<u64>,
-    /// How often in a row it was found silent.
+    /// The number of consecutive liveness checks that the node has failed.
     silent_checks: u32,
 }
 
-/// Deliveries of one leader.
+/// Counts the deliveries since this leader took over.
 #[derive(Clone, Copy, Default)]
 struct Sent {
     all: u64,
-    /// Deliveries that were marked as redelivered.
+    /// The number of deliveries that had the redelivered flag.
     again: u64,
 }
 
-/// One push to be made.
+/// A numbered batch of deliveries for one gateway, whose records have not been read from the log yet.
 pub(super) struct Push {
     pub(super) to: NodeId,
     pub(super) attachment: Attachment,
@@ -85,45 +90,48 @@ pub(super) struct Push {
     pub(super) items: Vec<Outgoing>,
 }
 
-/// How much a leader knows of the consumers that its predecessor had, when a gateway reports.
+/// How far a new leader has come in discovering the existing consumers when a gateway's report arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Other gateways have yet to report.
+    /// The leader is still waiting for reports from other gateways.
     Discovering,
-    /// Only this gateway has not reported yet.
+    /// The reporting gateway is the last one that the leader is waiting for.
     LastReport,
     Settled,
 }
 
-/// The attachment has ended; the gateway must start a new one.
+/// The error for a report whose attachment has ended or been replaced. The gateway must attach again.
 pub(super) struct StaleAttachment;
 
+/// Tracks a queue's consumers and their unacknowledged messages for one leader term.
 pub(super) struct Deliveries {
     dispatch: Dispatch,
     gateways: BTreeMap<NodeId, Gateway>,
-    /// The last attachment of each dropped gateway. It must not be reused, since its push numbers would repeat.
+    /// The last attachment of each dropped gateway. The gateway must not reuse that attachment, because its push
+    /// numbers would repeat.
     ended: BTreeMap<NodeId, Attachment>,
     consumers: BTreeMap<ConsumerId, Consumer>,
     last: u64,
-    /// The number of consumers, without those that only hold messages.
+    /// The number of subscribed consumers. Excludes entries that only hold messages after a `basic.get` or a cancel.
     consuming: u64,
-    /// Delivered by this leader.
+    /// The offsets that this leader has delivered, kept to set the redelivered flag.
     seen: OffsetSet,
     sent: Sent,
     silent_nodes: SilentNodes,
-    /// An earlier leader may have delivered offsets below this.
+    /// An earlier leader may have delivered any message below this offset.
     old_below: i64,
-    /// Offsets below this were settled once, and count as redelivered after a seek.
+    /// All messages below this offset have been settled before, so they count as redelivered if a seek restores them.
     settled_below: i64,
     eligibility: Eligibility,
-    /// Priorities, consumers' rate limits or consumers that are passed over require delivery by level.
+    /// Whether delivery must use `deliver_by_level`, because consumers differ in priority, have their own rate limits,
+    /// or are not all eligible.
     mixed: bool,
-    /// The queue's rate limit.
+    /// The limit on the delivery rate of the whole queue.
     pace: Option<Pace>,
 }
 
 impl Deliveries {
-    /// An earlier leader may have delivered offsets below `old_below`.
+    /// Creates the state of a new leader. An earlier leader may have delivered any message below `old_below`.
     pub(super) fn new(old_below: i64, rules: &Arguments) -> Self {
         let mut dispatch = Dispatch::default();
         dispatch.offered_below(old_below);
@@ -145,7 +153,7 @@ impl Deliveries {
         }
     }
 
-    /// Applies changed rules.
+    /// Adopts a change of the queue's consumer timeout or rate limit. An unchanged rate limit keeps its state.
     pub(super) fn set_rules(&mut self, rules: &Arguments) {
         self.eligibility.times_out = rules.consumer_timeout_ms.is_some();
         match (self.pace, rules.max_rate) {
@@ -167,26 +175,29 @@ impl Deliveries {
         self.consuming > 0
     }
 
-    /// Whether any other node has consumers.
+    /// Whether a gateway on a node other than `me` is attached.
     pub(super) fn has_remote(&self, me: NodeId) -> bool {
         self.gateways.keys().any(|node| *node != me)
     }
 
-    /// The number of ready messages that no consumer holds. A taken message may be settled or delayed in the cursor
-    /// already, since the leader hears of a commit after it is applied.
+    /// Counts the ready messages that are neither held by a consumer nor being settled.
+    ///
+    /// Only taken messages that are still ready in the cursor are subtracted. Others may already be settled or delayed
+    /// there, because the leader loop learns of a commit after the entry has been applied.
     pub(super) fn ready(&self, cursor: &AckSet, now_ms: i64) -> u64 {
         let taken = self.dispatch.taken().within(i64::MAX).unwrap_or_default();
         let taken_ready: u64 = taken.into_iter().map(|(from, to)| cursor.ready_in(from, to, now_ms)).sum();
         cursor.counts(now_ms).ready - taken_ready
     }
 
-    /// As [`Self::ready`], without the offsets from `end` on.
+    /// Counts the ready messages below the offset `end` that are neither held by a consumer nor being settled.
     pub(super) fn ready_below(&self, cursor: &AckSet, end: i64, now_ms: i64) -> u64 {
         let later = self.dispatch.untaken(end, cursor.state().next);
         self.ready(cursor, now_ms) - later.map(|(from, to)| cursor.ready_in(from, to, now_ms)).sum::<u64>()
     }
 
-    /// The statistics of deliveries. `timeout_ms` is the consumer timeout, which turns a deadline into a start time.
+    /// Returns the delivery statistics. `timeout_ms` is the consumer timeout, which is needed to derive the start of
+    /// the oldest delivery from its deadline.
     pub(super) fn stats(&self, timeout_ms: i64) -> LeaderStats {
         let active = self.eligibility.active.and_then(|id| self.consumers.get(&id));
         LeaderStats {
@@ -200,7 +211,7 @@ impl Deliveries {
         }
     }
 
-    /// Whether the message is held, or its settlement awaits the commit.
+    /// Whether a consumer holds the message, or the message's settlement is waiting for its commit.
     pub(super) fn is_taken(&self, offset: i64) -> bool {
         self.dispatch.is_taken(offset)
     }
@@ -209,12 +220,13 @@ impl Deliveries {
         self.consumers.get(&self.dispatch.holder(offset)?).map(Consumer::key)
     }
 
+    /// Returns each consumer with the number of its unacknowledged messages.
     pub(super) fn held(&self) -> Vec<(ConsumerKey, usize)> {
         self.consumers.iter().map(|(id, consumer)| (consumer.key(), self.dispatch.count_of(*id))).collect()
     }
 
-    /// Gives messages to consumers: to those of the highest priority first. Returns whether they have all that they
-    /// can take.
+    /// Assigns ready messages to consumers, serving the consumers with the highest priority first. The deliveries time
+    /// out at `deadline`. Returns whether the consumers now have all the messages that they can take.
     pub(super) fn deliver(&mut self, cursor: &AckSet, now: Now, deadline: i64) -> bool {
         let paced = self.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
         let room = self.outbox_room().min(paced);
@@ -223,7 +235,7 @@ impl Deliveries {
         } else {
             self.deliver_alike(cursor, now, deadline, room);
         }
-        // A full outbox and unread keys say nothing about the consumers: they may still take what is left.
+        // If delivery stopped at a full outbox or at unread keys, the consumers may still take the remaining messages.
         let is_offered = self.outbox_room() > 0 && !self.dispatch.needs_keys(cursor, now.wall);
         if is_offered {
             self.dispatch.offered_below(cursor.state().next);
@@ -235,6 +247,8 @@ impl Deliveries {
         OUTBOX_MAX.saturating_sub(self.gateways.values().map(|gateway| gateway.outbox.len()).sum())
     }
 
+    /// Assigns up to `room` messages, one consumer priority at a time. Consumers of other priorities and ineligible
+    /// consumers are skipped by temporarily setting their credit to zero.
     fn deliver_by_level(&mut self, cursor: &AckSet, now: Now, deadline: i64, mut room: usize) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         let levels: BTreeSet<i32> = consuming.map(|consumer| consumer.priority).collect();
@@ -248,12 +262,13 @@ impl Deliveries {
             }
             room -= self.deliver_alike(cursor, now, deadline, room);
         }
-        // Restore the credits: the next turn may not deliver by level.
+        // Restore the real credits, because the next turn may call `deliver_alike` directly.
         for (id, consumer) in &self.consumers {
             self.dispatch.set_credit(*id, consumer.credit);
         }
     }
 
+    /// Assigns up to `count_max` messages among all consumers that have credit, and returns how many were assigned.
     fn deliver_alike(&mut self, cursor: &AckSet, now: Now, deadline: i64, count_max: usize) -> usize {
         self.settled_below = self.settled_below.max(cursor.state().floor);
         let deliveries = self.dispatch.deliver(cursor, now.wall, deadline, count_max);
@@ -274,7 +289,8 @@ impl Deliveries {
         deliveries.len()
     }
 
-    /// Notes a delivery to the consumer that its gateway calls `number`.
+    /// Records a delivery in the statistics and the queue's rate limit, and decides its redelivered flag. `number`
+    /// identifies the consumer at its gateway.
     fn outgoing(&mut self, delivery: &Delivery, number: u64, now: Now) -> Outgoing {
         let Delivery { offset, failures, .. } = *delivery;
         let again = self.seen.insert(offset, offset + 1) == 0;
@@ -290,7 +306,10 @@ impl Deliveries {
         Outgoing { consumer: number, offset, failures: if forgets { 0 } else { failures }, redelivered }
     }
 
-    /// Delivers one message, or repeats the one that the consumer holds. `None` if the attachment is unknown.
+    /// Assigns one message for a `basic.get`. A retried get receives the message that it already holds.
+    ///
+    /// Returns `None` if `attachment` is not the gateway's current attachment, and `Some(None)` if no message is
+    /// available.
     pub(super) fn get(
         &mut self,
         cursor: &AckSet,
@@ -327,7 +346,11 @@ impl Deliveries {
         Some(delivery.map(|delivery| self.outgoing(&delivery, number, now)))
     }
 
-    /// The verdict to propose; `None` if the settlement is stale.
+    /// Validates a consumer's settlement and ends the delivery. Returns the verdict to propose, or `None` if the
+    /// settlement is stale or a duplicate.
+    ///
+    /// A settlement names the message's failure count at the time of delivery, so a resent failure is not counted
+    /// twice.
     pub(super) fn settle(&mut self, cursor: &AckSet, from: NodeId, settled: &Settled, now: Now) -> Option<Verdict> {
         let Settled { consumer, offset, failures, verdict } = *settled;
         let sender = self.id(from, consumer);
@@ -342,8 +365,9 @@ impl Deliveries {
             return None;
         }
 
-        // A late acknowledgement counts even if the message has been redelivered, unless that may free a key on which
-        // a consumer works. Of a message that only an earlier leader delivered, the holder may be unknown.
+        // A late acknowledgement counts even if the message has been redelivered. In a queue ordered by key, however,
+        // it must not free a key that another consumer is working on. If only an earlier leader delivered the message,
+        // such a consumer may exist without this leader knowing.
         let frees_no_other = holder.is_none() && self.seen.contains(offset);
         let counts_late = verdict == Verdict::Accept && (self.dispatch.keys().is_none() || frees_no_other);
         match holder {
@@ -366,18 +390,19 @@ impl Deliveries {
         self.gateways.get(&node).map(|gateway| gateway.attachment)
     }
 
-    /// The earliest consumer timeout, by the steady clock.
+    /// Returns the time, by the steady clock, at which the next delivery times out.
     pub(super) fn next_deadline(&self) -> Option<i64> {
         self.dispatch.next_deadline()
     }
 
-    /// When an exhausted rate limit next allows a delivery, by the steady clock.
+    /// Returns the earliest time, by the steady clock, at which an exhausted rate limit allows another delivery.
     pub(super) fn again_at(&self, now: Now) -> Option<i64> {
         let paces = self.pace.into_iter().chain(self.consumers.values().filter_map(|consumer| consumer.pace));
         paces.filter_map(|pace| pace.again_at(now.steady)).min()
     }
 }
 
+/// Ends the delivery of `offset` to `holder`. The message stays taken until its settlement commits.
 fn drop_flight(dispatch: &mut Dispatch, holder: ConsumerId, offset: i64) {
     let held = dispatch.settle(holder, offset);
     debug_assert!(held, "{offset} is not with {holder:?}");

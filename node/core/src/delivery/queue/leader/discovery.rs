@@ -1,6 +1,8 @@
-//! A new leader asks every live node which messages its consumers still hold. An idle node says so; the others sync
-//! their consumers. A node has `GRACE` to answer, counted from when it resumes if it is paused. Nodes whose process has
-//! ended are not waited for.
+//! Discovers a queue's consumers after a failover.
+//!
+//! Which consumer holds which message is not replicated, so a new leader asks every live node. A node without consumers
+//! responds that it is idle; the other nodes send `SyncConsumers`. The leader waits up to `GRACE`, which for a paused
+//! node counts from when the node resumes. The leader does not wait for nodes whose process has ended.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,26 +16,26 @@ use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::responses::GatewayState;
 use crate::router::{Liveness, Router};
 
-/// How long gateways have to claim their consumers' messages.
+/// How long a new leader waits for gateways to report the messages that their consumers hold.
 const GRACE: Duration = Duration::from_secs(1);
-/// How often the silent nodes are checked for an end or a restart.
+/// How often a new leader checks whether the nodes that have not reported yet have died or restarted.
 const SILENT_CHECK: Duration = Duration::from_millis(50);
 
 pub(super) struct ConsumerDiscovery {
     until: Instant,
-    /// Nodes that have not reported yet, with their boot id when they were asked.
+    /// The nodes that have not reported yet, each with its boot id at the time of the request.
     silent: BTreeMap<NodeId, Option<u64>>,
-    /// Each yields its node if that node has no consumers.
+    /// The outstanding requests to the nodes. A request yields the node's id if the node has no consumers of the queue.
     answers: FuturesUnordered<BoxFuture<'static, Option<NodeId>>>,
 }
 
 impl ConsumerDiscovery {
-    /// A discovery that is already complete.
+    /// Returns a discovery that is already complete and waits for no node.
     pub(super) fn over() -> Self {
         Self { until: Instant::now(), silent: BTreeMap::new(), answers: FuturesUnordered::new() }
     }
 
-    /// Asks all nodes that may be alive, including those not heard from since this node started.
+    /// Asks every node that may be alive for its consumers, including nodes not heard from since this node started.
     pub(super) fn start(context: &DeliveryContext, group: GroupId) -> Self {
         let image = context.image();
         let router = &context.router;
@@ -49,7 +51,7 @@ impl ConsumerDiscovery {
         Self { until: Instant::now() + GRACE, silent, answers }
     }
 
-    /// Waits for the next answer; `None` if there is none to come.
+    /// Waits for the next node's response and records it. Returns `None` if no request is outstanding.
     pub(super) async fn answered(&mut self) -> Option<()> {
         if let Some(idle) = self.answers.next().await? {
             self.synced(idle);
@@ -57,18 +59,18 @@ impl ConsumerDiscovery {
         Some(())
     }
 
-    /// Starts the gateways' time anew, since a closed queue has refused their reports.
+    /// Restarts the grace period when the queue opens, because the closed queue has rejected the gateways' reports.
     pub(super) fn prolong(&mut self) {
         self.until = Instant::now() + GRACE;
     }
 
-    /// All consumers of this node are known.
+    /// Records that all consumers on `node` are known, so that the leader stops waiting for that node.
     pub(super) fn synced(&mut self, node: NodeId) {
         self.silent.remove(&node);
     }
 
-    /// Stops waiting for ended or restarted nodes.
-    /// At the deadline it returns the silent nodes, which may hold messages.
+    /// Stops waiting for nodes that have died or restarted, and extends the deadline while a node is paused. Once the
+    /// deadline has passed, returns the nodes that never reported and may still hold messages.
     pub(super) fn overdue(&mut self, router: &Router) -> BTreeSet<NodeId> {
         let has_restarted = |node, asked: Option<u64>| asked.is_some() && router.heard_last(node) != asked;
         self.silent.retain(|node, asked| router.liveness(*node) != Liveness::Ended && !has_restarted(*node, *asked));
@@ -78,12 +80,12 @@ impl ConsumerDiscovery {
         if self.is_over() { std::mem::take(&mut self.silent).into_keys().collect() } else { BTreeSet::new() }
     }
 
-    /// Whether a node that is alive has yet to report, which takes it milliseconds.
+    /// Whether the leader is waiting for the report of a responsive node, which normally arrives within milliseconds.
     pub(super) fn awaits_living(&self, router: &Router) -> bool {
         !self.is_over() && self.silent.keys().any(|node| router.is_alive(*node))
     }
 
-    /// Whether a node other than `node` has yet to report.
+    /// Whether the leader is waiting for the report of a node other than `node`.
     pub(super) fn awaits_other_than(&self, node: NodeId) -> bool {
         !self.is_over() && self.silent.keys().any(|silent| *silent != node)
     }

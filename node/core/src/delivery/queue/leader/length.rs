@@ -1,6 +1,8 @@
-//! The length of a queue and its limit: drops the surplus, and answers the questions that depend on the length.
-//! Invariant: a length that decides over a message counts only what no consumer takes and what has not expired.
-//! Open transactions count towards refusing a message, and never towards dropping one: they may yet abort.
+//! Measures a queue's length, drops messages beyond its limit, and responds to requests that depend on the length.
+//!
+//! Invariant: a message is dropped or rejected only by a length that excludes expired messages and messages that
+//! consumers can take. Messages of open transactions count toward rejecting a publish, but never toward dropping a
+//! message, because the transaction may still abort.
 use model::controller::topology::Overflow;
 use model::cursor::ackset::{AckSet, Reason, Verdict};
 use tokio::sync::oneshot;
@@ -11,26 +13,27 @@ use super::stats::Length;
 use super::{Leader, Now, ReplySender, TURN_MAX};
 use crate::rpc::queues::{QueueCounts, Response};
 
-/// A question that waits until the messages before it have had their turn.
+/// A request for a queue's length, which waits until the leader has processed the messages that arrived before it.
 pub(crate) enum LengthRequest {
-    /// The counts that clients see.
+    /// Requests the message and consumer counts that clients see.
     Count(ReplySender),
-    /// The counts for a declaration, which also waits until the queue is renewed.
+    /// Requests the counts for a non-passive `queue.declare`. The response also waits until the queue is renewed, which
+    /// postpones or cancels its automatic deletion.
     Renew(ReplySender),
-    /// The length that decides whether the queue refuses a message.
+    /// Requests the length that decides whether a publish is rejected.
     Length(oneshot::Sender<Length>),
 }
 
 #[derive(Default)]
 pub(super) struct Counting {
-    /// Only while the queue has a limit in bytes.
+    /// The sizes of the message bodies, tracked only while the queue has `x-max-length-bytes`.
     pub(super) sizes: Option<BodySizes>,
-    /// Each with the end of the log when it came.
+    /// The waiting requests, each with the end offset of the log at the time of its arrival.
     pub(super) requests: Vec<(i64, LengthRequest)>,
 }
 
 impl Leader {
-    /// Keeps the sizes of the bodies up to date, if the queue has a limit in bytes.
+    /// Starts to read the body sizes of new messages if the queue has `x-max-length-bytes`.
     pub(super) fn measure(&mut self) {
         if self.log.rules().max_length_bytes.is_none() {
             self.counting.sizes = None;
@@ -42,14 +45,14 @@ impl Leader {
         });
     }
 
-    /// The length of the queue below the offset `end`.
+    /// Returns the count and size of the ready messages below the offset `end`. The size is zero without a byte limit.
     fn length(&mut self, cursor: &AckSet, end: i64, now: Now) -> Length {
         let sizes = self.counting.sizes.as_ref();
         let bytes = sizes.map_or(0, |sizes| sizes.ready(cursor, self.deliveries.dispatch(), end, now.wall));
         Length { messages: self.deliveries.ready_below(cursor, end, now.wall), bytes }
     }
 
-    /// Rejects the oldest ready messages of a queue that is too long and makes room that way.
+    /// Rejects the oldest ready messages if the queue exceeds its length limit and its overflow policy is `drop-head`.
     pub(super) fn drop_surplus(&mut self, cursor: &AckSet, now: Now) {
         let rules = self.log.rules();
         let Some(max) = Length::max_of(&rules).filter(|_| rules.overflow == Overflow::DropHead) else { return };
@@ -71,7 +74,8 @@ impl Leader {
         self.end_messages(surplus, Verdict::Reject(Reason::Overflow));
     }
 
-    /// The dead letters whose death is not committed yet. A deletion must wait for them too.
+    /// Counts the messages that become dead letters once their rejection or expiry commits. Deleting the queue must
+    /// wait for these messages too.
     fn coming_letters(&self) -> u64 {
         if self.log.rules().dead_letter_exchange.is_none() {
             return 0;
@@ -80,7 +84,8 @@ impl Leader {
         (self.pending.deaths() + in_flight + self.deferred.deaths()) as u64
     }
 
-    /// Answers the questions that need wait no longer. `is_offered` says that consumers have taken all they can.
+    /// Responds to the waiting length requests whose result is known, and keeps the others for a later turn.
+    /// `is_offered` means that the consumers have taken all the messages that they can.
     pub(super) fn answer_length_requests(&mut self, now: Now, is_offered: bool) {
         let log = self.log.clone();
         for (end, question) in std::mem::take(&mut self.counting.requests) {

@@ -1,5 +1,9 @@
-//! Reads keys for a queue with order by key, whenever it knows of no free message. A queue without the argument has
-//! nothing here. Invariant: a get is answered with no message only when a further read could not find one.
+//! Reads message keys ahead of delivery for a queue that is ordered by key. Other queues do not use this file.
+//!
+//! The known keys form the queue's *window*. The leader reads more keys whenever the window has no deliverable message,
+//! within a memory budget that all windows on the node share.
+//!
+//! Invariant: a `basic.get` gets an empty response only if a further read could not find a message.
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -11,33 +15,35 @@ use super::{Leader, Now, RETRY_DELAY};
 use crate::delivery::key_order::budget::WindowBudget;
 use crate::delivery::records::Visibility;
 
-/// How often a window that the node's budget keeps small looks at the budget again.
+/// How often the leader checks the node's memory budget again while that budget keeps it from reading more keys.
 pub(super) const BUDGET_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct LookAhead {
     budget: WindowBudget,
     headroom: Headroom,
-    /// Gives `None` if the log cannot be read.
+    /// The running read of keys, which yields `None` if the log cannot be read.
     reading: Option<BoxFuture<'static, Option<Read>>>,
 }
 
-/// What a window has heard of the node's budget. Other windows return their shares without telling it.
+/// The spare part of the node's budget for keys, as this queue last saw it. The leader must poll the budget, because
+/// other key windows release memory without a notification.
 #[derive(Default)]
 struct Headroom {
     spare: usize,
-    /// Only a further turn can find out that the window may grow.
+    /// Whether the budget limits the key window, so that the loop needs a timer to notice when the window may grow.
     is_awaited: bool,
 }
 
 impl Headroom {
-    /// A turn decides by the budget that the turn before has noted, so room that has just come needs another turn.
+    /// Records the spare budget. Each turn of the leader loop acts on the value from the previous turn, so the timer
+    /// stays on for one more turn after budget has become available.
     fn note(&mut self, window_size: usize, spare: usize) {
         self.is_awaited = window_size >= KEY_WINDOW_MIN && self.spare.min(spare) < KEY_READ_MAX;
         self.spare = spare;
     }
 }
 
-/// Waits for the read that is under way. Cancel safe.
+/// Waits for the running read of keys, or forever if there is none. Returns `None` if the read failed. Cancel safe.
 pub(super) async fn was_read(ahead: &mut Option<LookAhead>) -> Option<Read> {
     match ahead.as_mut().and_then(|ahead| ahead.reading.as_mut()) {
         Some(reading) => reading.await,
@@ -46,7 +52,8 @@ pub(super) async fn was_read(ahead: &mut Option<LookAhead>) -> Option<Read> {
 }
 
 impl Leader {
-    /// Returns whether delivery waits for keys. If so, a read is under way.
+    /// Starts to read more message keys if a queue ordered by key needs them. Returns whether delivery is waiting for
+    /// keys, in which case a read is running.
     pub(super) fn look_ahead(&mut self, now: Now) -> bool {
         if self.deliveries.dispatch().keys().is_none() || self.holds_back() {
             return false;
@@ -66,7 +73,8 @@ impl Leader {
         let waits = wanted.is_some();
         let Some(keys) = dispatch.keys().filter(|_| ahead.reading.is_none()) else { return waits };
 
-        // The budget changes only here, so that a turn which waits for keys also gets to read them.
+        // The window's allowance changes only here, after the decision to read, so that a turn that waits for keys can
+        // also read them.
         let coming = wanted.as_ref().map_or(0, |wanted| wanted.offsets.len());
         ahead.headroom.note(keys.size(), ahead.budget.count(keys.size() + coming));
         keys.allow(ahead.headroom.spare);
@@ -87,7 +95,8 @@ impl Leader {
         self.background.ahead.as_ref().is_some_and(|ahead| ahead.headroom.is_awaited)
     }
 
-    /// A failed read drops the waiting get, whose gateway asks again.
+    /// Adds the keys of a finished read to the window. If the read failed (`None`), the waiting `basic.get` is dropped,
+    /// and its gateway retries.
     pub(super) fn learn_keys(&mut self, read: Option<Read>) {
         if let Some(ahead) = &mut self.background.ahead {
             ahead.reading = None;
@@ -98,7 +107,8 @@ impl Leader {
         }
     }
 
-    /// Starts again with an empty window, and returns the old one's memory to the node. Drops the waiting get.
+    /// Discards all message keys that were read ahead, and returns their memory to the node's budget. Also drops the
+    /// waiting `basic.get`.
     pub(super) fn forget_keys(&mut self) {
         self.background.get = None;
         if self.background.ahead.take().is_some() {

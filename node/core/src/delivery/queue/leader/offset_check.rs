@@ -1,6 +1,9 @@
-//! Decides how far the log's offsets are messages of the queue. Those from the last stable offset on wait. Below it,
-//! the leader reads the stretches that may hold aborted records or unsettled markers, and settles those first.
-//! Invariant: dispatch sees only messages. A log without transactions is never read for this.
+//! Keeps the open and aborted records and the markers of Kafka transactions from being delivered as queue messages.
+//!
+//! Offsets from the last stable offset on must wait. Below that offset, the leader reads the ranges that may contain
+//! aborted records or unsettled transaction markers, and settles those offsets before delivery passes them.
+//!
+//! Invariant: `Dispatch` sees only real messages. A log without transactions is never read for this check.
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -15,14 +18,14 @@ use tokio::time::sleep;
 use super::{CURSOR, Leader, RETRY_DELAY, ServedLog, TURN_MAX, pending};
 use crate::delivery::records::Visibility;
 
-/// Bytes of committed batches that one check reads, unless one batch has more.
+/// The limit on the bytes of committed batches that one offset check reads. A single larger batch is still read.
 const READ_BYTES: usize = 4 << 20;
 
-/// What a log says of its transactions.
+/// The offsets that bound where a log may contain open transactions, transaction markers and aborted records.
 #[derive(Clone, Copy)]
 struct LogEnds {
     last_stable: i64,
-    /// All markers lie below this offset.
+    /// All transaction markers lie below this offset.
     markers: i64,
     /// All aborted records lie below this offset.
     aborted: i64,
@@ -30,17 +33,18 @@ struct LogEnds {
 
 #[derive(Default)]
 pub(super) struct OffsetCheck {
-    /// Every unsettled offset below this one is a message.
+    /// Every unsettled offset below this offset is a real message, not a transaction marker or an aborted record.
     upto: i64,
-    /// The end of the markers at the takeover, or after the last seek. Apply settles a marker when it is appended, but
-    /// a late declaration or a seek leaves earlier ones unsettled, perhaps under another leader.
+    /// The end of the transaction markers at the takeover or after the last seek. The state machine settles each marker
+    /// when it is appended. However, declaring a queue on an existing topic or seeking back leaves earlier markers
+    /// unsettled, and that may have happened under another leader.
     old_markers: Option<i64>,
-    /// Gives the next `upto`.
+    /// The running check, which yields the next value of `upto`.
     checking: Option<BoxFuture<'static, i64>>,
 }
 
 impl OffsetCheck {
-    /// Passes the offsets that are surely messages, and returns those to check next.
+    /// Advances `upto` past the offsets that are certainly messages, and returns the next offsets that must be read.
     fn advance(&mut self, cursor: &AckSet, ends: LogEnds) -> Vec<i64> {
         let old_markers = *self.old_markers.get_or_insert(ends.markers);
         let unsure = cursor.pinned(self.upto, old_markers.max(ends.aborted).min(ends.last_stable));
@@ -49,27 +53,30 @@ impl OffsetCheck {
         offsets
     }
 
-    /// A seek brings back the markers and aborted records from `to` on.
+    /// Restarts the check no later than the offset `to`, because a seek makes the transaction markers and aborted
+    /// records from there on unsettled again.
     pub(super) fn rewind(&mut self, to: i64) {
         *self = Self { upto: self.upto.min(to), ..Self::default() };
     }
 
-    /// Whether the cursor has offsets that dispatch does not see yet.
+    /// Whether the cursor has offsets that cannot be delivered yet, because they are unchecked or wait for a
+    /// transaction.
     pub(super) fn hides_some(&self, cursor: &AckSet) -> bool {
         self.upto < cursor.state().next
     }
 
-    /// Whether a check is under way that may find messages below `end`.
+    /// Whether a running check may still find deliverable messages below the offset `end`.
     pub(super) fn is_short_of(&self, end: i64) -> bool {
         self.checking.is_some() && self.upto < end
     }
 
-    /// Whether the offsets below `end` will be checked within a few reads. A backlog may take minutes.
+    /// Whether a running check will reach the offset `end` within a few reads, and so is worth waiting for. Checking a
+    /// large backlog may take minutes.
     pub(super) fn is_about_to_reach(&self, end: i64) -> bool {
         self.is_short_of(end) && end - self.upto <= TURN_MAX as i64
     }
 
-    /// Waits for the check that is under way. Cancel safe.
+    /// Waits for the running check and records its progress. Stays pending if no check is running. Cancel safe.
     pub(super) async fn progressed(&mut self) {
         let Some(checking) = &mut self.checking else { return std::future::pending().await };
         self.upto = checking.await;
@@ -78,10 +85,11 @@ impl OffsetCheck {
 }
 
 impl Leader {
-    /// Tells dispatch where the messages end, and starts the next check. `cursor` belongs to `machine`.
+    /// Limits delivery to the offsets that are known to be committed messages, and starts checking the next offsets.
+    /// `cursor` must belong to `machine`.
     pub(super) fn check_offsets(&mut self, machine: &PartitionMachine, cursor: &AckSet) {
         let checked = &mut self.background.checked;
-        // A seek is applied before the loop hears of its commit.
+        // Rewind as soon as a seek is pending, because the seek is applied before the loop learns of its commit.
         let proposed = self.in_flight.as_ref().and_then(pending::InFlight::seeks_to);
         if let Some(to) = self.pending.seeks_to().into_iter().chain(proposed).min() {
             checked.rewind(to);
@@ -100,7 +108,8 @@ impl Leader {
     }
 }
 
-/// Checks the first of these ascending offsets, and as many more as one read holds. Returns the offset after them.
+/// Checks as many of the ascending, non-empty `offsets` as fit into one read, and settles those that are not messages.
+/// Returns the offset at which to continue, which is the first offset again after a failure.
 async fn check(log: Arc<ServedLog>, offsets: Vec<i64>) -> i64 {
     if let Some(upto) = settle_missing(&log, &offsets).await {
         return upto.min(offsets[offsets.len() - 1] + 1);
@@ -109,7 +118,8 @@ async fn check(log: Arc<ServedLog>, offsets: Vec<i64>) -> i64 {
     offsets[0]
 }
 
-/// Returns the first offset that was not read, once the missing ones before it are settled.
+/// Reads a prefix of `offsets`, and commits an acknowledgement for those that have no committed record. Returns the
+/// first unread offset, or `None` if the read or the commit failed.
 async fn settle_missing(log: &ServedLog, offsets: &[i64]) -> Option<i64> {
     let located =
         log.context.records().stored_batches(Visibility::Committed, &log.local, offsets, READ_BYTES).await.ok()?;
@@ -132,7 +142,7 @@ mod tests {
         apply(cursor, Command::Settle(vec![Settlement { verdict: Verdict::Accept, ranges: Ranges::of([(from, to)]) }]));
     }
 
-    /// The offsets to check, and where the messages end meanwhile.
+    /// Advances the check. Returns the offsets to read next, and the offset at which delivery must stop until then.
     fn advance(
         checked: &mut OffsetCheck,
         cursor: &AckSet,

@@ -1,4 +1,7 @@
 //! Lists a queue's messages with their states, without delivering them.
+//!
+//! A view also has a *strip*: an overview that divides the log into equal chunks and samples the message states in
+//! each.
 
 use std::ops::Range;
 
@@ -9,21 +12,22 @@ use super::deliveries::Deliveries;
 use crate::rpc::queues::{PeekState, Peeked};
 use crate::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 
-/// The most stretches of a strip from the floor on.
+/// The maximum number of chunks in a queue's overview, from the oldest unsettled message to the end of the log.
 const STRETCHES: i64 = 80;
-/// The most stretches of settled messages before the floor.
+/// The maximum number of chunks that a queue's overview shows before the oldest unsettled message.
 const SETTLED_STRETCHES: i64 = 16;
-/// The most messages looked at in a stretch, since deliveries wait meanwhile.
+/// The maximum number of messages sampled in each chunk of the overview. Sampling blocks delivery, so it must be short.
 const SAMPLES: u64 = 64;
 
 impl Deliveries {
-    /// Up to `count` messages of these offsets, in the order of the log.
+    /// Returns the states of up to `count` messages within `offsets` that are still in the queue, in log order.
     pub(super) fn peek(&self, cursor: &AckSet, offsets: Range<i64>, count: usize, now: Now) -> Vec<Peeked> {
         let there = cursor.pinned(offsets.start, offsets.end).flat_map(|(from, to)| from..to);
         there.take(count).map(|offset| self.peeked(cursor, offset, now)).collect()
     }
 
-    /// Like `peek`, with the holders and a strip that ends with `offsets`; without records.
+    /// Lists messages as `peek` does, and adds the consumers that hold them and an overview of the message states up to
+    /// `offsets.end`. The records themselves are not read.
     pub(super) fn view(&self, cursor: &AckSet, offsets: Range<i64>, count: usize, now: Now) -> QueueCursorView {
         let State { start, floor, .. } = *cursor.state();
         let next = offsets.end;

@@ -1,6 +1,8 @@
-//! The changes that a queue's leader gathers while an entry is in flight, and then proposes as one entry. Callers get
-//! their reply after the commit, or a refusal if it may never come. If a proposal fails while this node still leads, it
-//! is proposed again; its messages are not delivered until then.
+//! Batches a queue's cursor changes. The leader collects changes while one entry is in flight, and then proposes them
+//! together as the next `CursorBatch` entry.
+//!
+//! Callers get their response after the commit, or `NotHere` if the commit may never happen. A proposal that fails
+//! while this node still leads is retried, and its messages are not delivered in the meantime.
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
@@ -17,47 +19,50 @@ use crate::delivery::served_log;
 use crate::peer::clock::TimeOfDay;
 use crate::rpc::queues::Response;
 
-/// Settlements in one entry; below the limit of a cursor command.
+/// The maximum number of settlements in one log entry, chosen to stay below the limit of a cursor command.
 const SETTLED_MAX: usize = model::limits::CURSOR_SETTLE_MAX / 2;
 
-/// A command whose caller waits for the number of changed messages.
+/// A cursor operation whose caller waits for the number of affected messages.
 pub(super) enum Change {
-    /// Drops the messages that are ready when it is proposed.
+    /// Drops the messages that are ready at the time of the proposal (`queue.purge`).
     Purge,
     Seek(i64),
 }
 
+/// The cursor changes for one log entry, with the callers that wait for its commit.
 #[derive(Default)]
 pub(super) struct PendingCommit {
     settlements: Vec<(Verdict, BTreeSet<i64>)>,
     count: usize,
-    /// Answers that are sent after the commit.
+    /// The responses to send once the entry is committed.
     waiters: Vec<(ReplySender, Response)>,
     commands: Vec<CursorCommand>,
     changes: Vec<(Change, ReplySender)>,
 }
 
+/// A proposed entry of cursor changes whose outcome is not known yet.
 pub(super) struct InFlight {
     decided: BoxFuture<'static, Result<Vec<Result<Reply, CursorRefusal>>, NotCommitted>>,
     pending: PendingCommit,
-    /// The index of the first [`Change`] among the entry's commands.
+    /// The index of the first purge or seek among the entry's commands, used to match replies to callers.
     first_change: usize,
 }
 
+/// The outcome of proposing an entry of cursor changes.
 pub(super) enum Decided {
     Committed {
-        /// The messages whose settlement is decided, without those in `refused`.
+        /// One half-open offset range for each message that the entry settled, excluding the messages in `refused`.
         ranges: Vec<(i64, i64)>,
-        /// The lowest offset that a seek moved to.
+        /// The lowest offset to which a seek in the entry moved the cursor.
         rewind: Option<i64>,
-        /// A purge or a seek was among the commands.
+        /// Whether the entry contained a purge or a seek.
         has_changes: bool,
-        /// Settlements that a full cursor refused; the leader proposes them again later.
+        /// The settlements that were rejected because the cursor is full. The leader proposes them again later.
         refused: PendingCommit,
-        /// Another command was refused, so dead letters pause.
+        /// Whether a bookkeeping command for dead letters was rejected. The leader then pauses sending dead letters.
         strained: bool,
     },
-    /// The proposal may not be committed: its changes, and the reason.
+    /// The proposal failed or its outcome is unknown. Holds the changes to retry and the reason.
     Failed(PendingCommit, NotCommitted),
 }
 
@@ -65,7 +70,7 @@ pub(super) enum Decided {
 pub(super) enum NotCommitted {
     #[error(transparent)]
     Proposal(#[from] ProposeError),
-    /// The entry is in the log, and the state machine did not take it as commands of a cursor.
+    /// The entry is in the log, but the state machine did not apply it as a batch of cursor commands.
     #[error("the log entry was committed but had no effect: {0:?}")]
     DeadEntry(MachineReply),
 }
@@ -80,12 +85,12 @@ impl PendingCommit {
         self.count
     }
 
-    /// Whether any settlement has a matching verdict.
+    /// Whether any pending settlement has a verdict that matches the predicate.
     pub(super) fn settles(&self, verdict: impl Fn(Verdict) -> bool) -> bool {
         self.settlements.iter().any(|(ordered, _)| verdict(*ordered))
     }
 
-    /// How many messages these settlements reject or expire.
+    /// Counts the messages that the pending settlements reject or expire.
     pub(super) fn deaths(&self) -> usize {
         let fatal =
             self.settlements.iter().filter(|(verdict, _)| matches!(verdict, Verdict::Reject(_) | Verdict::Expire));
@@ -100,12 +105,13 @@ impl PendingCommit {
         self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
     }
 
-    /// The lowest offset that a seek moves to.
+    /// Returns the lowest target offset of the pending seeks, or `None` if there is no seek.
     pub(super) fn seeks_to(&self) -> Option<i64> {
         self.changes.iter().filter_map(|(change, _)| if let Change::Seek(to) = change { Some(*to) } else { None }).min()
     }
 
-    /// Opens the cursor with `config`, replacing a pending open.
+    /// Adds a command that creates or reconfigures the cursor with `config`, replacing any pending command of that
+    /// kind.
     pub(super) fn open(&mut self, config: Config) {
         self.commands.retain(|command| !matches!(command, CursorCommand::Open { .. }));
         self.commands.push(CursorCommand::Open { cursor: CURSOR, config });
@@ -119,7 +125,7 @@ impl PendingCommit {
         self.count += usize::from(self.settlements[place].1.insert(offset));
     }
 
-    /// Replies `Done` once all settlements so far are committed.
+    /// Responds with `Done` once all pending settlements are committed, or immediately if nothing is waiting.
     pub(super) fn reply_when_committed(&mut self, responder: ReplySender) {
         if self.count == 0 && self.waiters.is_empty() || planted::is(Bug::SettledBeforeCommit) {
             let _gone = responder.send(Response::Done);
@@ -128,7 +134,7 @@ impl PendingCommit {
         }
     }
 
-    /// Sends `answer` when the next entry is committed.
+    /// Sends `answer` once the entry with these changes is committed.
     pub(super) fn answer_after_commit(&mut self, responder: ReplySender, answer: Response) {
         self.waiters.push((responder, answer));
     }
@@ -141,7 +147,7 @@ impl PendingCommit {
         self.changes.push((change, responder));
     }
 
-    /// Puts earlier changes back in front of these.
+    /// Puts the changes of a failed proposal, `before`, back in front of the changes that were collected since.
     pub(super) fn put_back(&mut self, before: PendingCommit) {
         let later = std::mem::replace(self, before);
         self.append(later);
@@ -156,7 +162,8 @@ impl PendingCommit {
         self.changes.extend(later.changes);
     }
 
-    /// Takes as many settlements from `deferred` as there is room for.
+    /// Moves settlements that a full cursor rejected from `deferred` into this entry. `room` returns how many
+    /// settlements the cursor has space for.
     pub(super) fn take_from(&mut self, deferred: &mut PendingCommit, room: impl FnOnce() -> usize) {
         if deferred.is_empty() {
             return;
@@ -173,7 +180,8 @@ impl PendingCommit {
         }
     }
 
-    /// Requeues without a failure or a delay, which a nearly full cursor has no room to note.
+    /// Removes the failure count and the delay from all pending requeues. The leader calls this when the cursor is
+    /// nearly full and has no space to record them.
     pub(super) fn forgive(&mut self) {
         for (verdict, _) in &mut self.settlements {
             if needs_note(*verdict) {
@@ -182,7 +190,7 @@ impl PendingCommit {
         }
     }
 
-    /// Answers all waiting callers with `NotHere`.
+    /// Responds to all waiting callers with `NotHere` and drops their purges and seeks. Settlements are kept.
     pub(super) fn dismiss(&mut self) {
         let changes = self.changes.drain(..).map(|(_, responder)| responder);
         self.waiters
@@ -192,8 +200,8 @@ impl PendingCommit {
             .for_each(|responder| drop(responder.send(Response::NotHere)));
     }
 
-    /// Proposes one entry, and returns it with the settlements that did not fit. A purge drops the messages below `end`
-    /// except `keep`.
+    /// Proposes these changes as one entry. Returns the entry in flight and the settlements that did not fit. A purge
+    /// drops the messages below the offset `end`, except those in `keep`.
     pub(super) fn propose(
         mut self,
         raft: &raft::Group,
@@ -204,7 +212,9 @@ impl PendingCommit {
         let rest = self.split();
         let run = |command| CursorCommand::Run { cursor: CURSOR, command };
         let settlement = |(verdict, offsets): &(Verdict, BTreeSet<i64>)| {
-            // Apply expires by the entry's time, and also counts delays from it. They must count from the latest time.
+            // The current time is known only as an interval. The entry carries the earliest bound, which the state
+            // machine uses for both expiry and delays. A delay must count from the latest bound, so extend it by the
+            // difference.
             let later = match now.spread_ms() {
                 0 => None,
                 by_ms => {
@@ -215,7 +225,7 @@ impl PendingCommit {
             Settlement { verdict: later.unwrap_or(*verdict), ranges }
         };
         let settlements: Vec<Settlement> = self.settlements.iter().map(settlement).collect();
-        // Open comes first: the other commands need an open cursor.
+        // `Open` comes first, because the other commands need an open cursor.
         let is_open = |command: &CursorCommand| matches!(command, CursorCommand::Open { .. });
         let (mut commands, others): (Vec<_>, Vec<_>) = self.commands.iter().cloned().partition(is_open);
         if !settlements.is_empty() {
@@ -234,8 +244,11 @@ impl PendingCommit {
         (InFlight { decided, pending: self, first_change }, rest)
     }
 
-    /// Answers the waiting callers; the replies to changes begin at `first_change`. Callers do not wait for settlements
-    /// that a full cursor refused: if the leader dies before it retries them, their messages stay unsettled.
+    /// Responds to the waiting callers after the entry has committed. `replies` has one result per command, and the
+    /// results of purges and seeks begin at `first_change`.
+    ///
+    /// Callers do not wait for settlements that a full cursor rejected. If the leader dies before it retries those
+    /// settlements, their messages stay unsettled.
     fn committed(mut self, mut replies: Vec<Result<Reply, CursorRefusal>>, first_change: usize) -> Decided {
         let changed = replies.split_off(first_change.min(replies.len()));
         let strained = changed.iter().skip(self.changes.len()).any(Result::is_err);
@@ -266,7 +279,8 @@ impl PendingCommit {
         Decided::Committed { ranges, rewind, has_changes, refused, strained }
     }
 
-    /// Splits off the settlements that do not fit into one entry. All waiting replies move with them.
+    /// Splits off and returns the settlements beyond `SETTLED_MAX`. All waiting responses move with them, so that no
+    /// caller is confirmed before all of its settlements have committed.
     fn split(&mut self) -> PendingCommit {
         let mut rest = PendingCommit::default();
         if self.count <= SETTLED_MAX {
@@ -290,12 +304,13 @@ impl PendingCommit {
     }
 }
 
-/// Whether the verdict requeues a message with a failure or a delay.
+/// Whether the verdict requeues a message with a counted failure or a delay, which takes extra space in the cursor.
 pub(super) fn needs_note(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Release { counted, delay_ms } if counted || delay_ms.is_some())
 }
 
-/// The verdict with a longer delay, if it delays its messages. They all wait as long as the one that has failed most.
+/// Returns `verdict` with its requeue delay extended by `by_ms`, or `None` if the verdict causes no delay. If the delay
+/// comes from the queue's backoff, all of `offsets` wait as long as the message with the most failures.
 fn postponed(verdict: Verdict, offsets: &BTreeSet<i64>, cursor: &AckSet, by_ms: i64) -> Option<Verdict> {
     let Verdict::Release { counted, delay_ms } = verdict else { return None };
     let failures = offsets.iter().map(|offset| cursor.exception(*offset).failures).max()?.saturating_add(1);
@@ -304,6 +319,7 @@ fn postponed(verdict: Verdict, offsets: &BTreeSet<i64>, cursor: &AckSet, by_ms: 
     Some(Verdict::Release { counted, delay_ms: Some(delay_ms.saturating_add(by_ms)) })
 }
 
+/// Commits a `CursorBatch` entry, and returns one result for each of its commands.
 pub(super) async fn commit(
     raft: raft::Group,
     payload: Payload,
@@ -314,7 +330,8 @@ pub(super) async fn commit(
     }
 }
 
-/// Waits for the proposal that is under way.
+/// Waits for the outcome of the entry in flight, or forever if there is none. After a commit, also responds to the
+/// entry's callers.
 pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
     let Some(under_way) = in_flight else { return std::future::pending().await };
     let outcome = (&mut under_way.decided).await;
@@ -338,23 +355,23 @@ impl InFlight {
         self.pending.seeks_to()
     }
 
-    /// Whether any settlement has a matching verdict.
+    /// Whether any settlement in this entry has a verdict that matches the predicate.
     pub(super) fn settles(&self, verdict: impl Fn(Verdict) -> bool) -> bool {
         self.pending.settles(verdict)
     }
 
-    /// Replies `Done` once all settlements so far are committed.
+    /// Responds with `Done` once this entry is committed.
     pub(super) fn reply_when_committed(&mut self, responder: ReplySender) {
         self.pending.answer_after_commit(responder, Response::Done);
     }
 
-    /// Answers all waiting callers with `NotHere`.
+    /// Stops waiting for the entry, and responds to all of its callers with `NotHere`.
     pub(super) fn refuse(mut self) {
         self.pending.dismiss();
     }
 }
 
-/// The offsets of ranges that the leader made itself.
+/// Expands `ranges` into single offsets. The result is unbounded, so pass only ranges that the leader built itself.
 pub(super) fn offsets(ranges: &Ranges) -> Vec<i64> {
     ranges.within(i64::MAX).unwrap_or_default().into_iter().flat_map(|(from, to)| from..to).collect()
 }

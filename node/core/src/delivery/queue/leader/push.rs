@@ -1,5 +1,7 @@
-//! Reads deliveries from the log and sends them to their gateway until they arrive. Invariant: a push that may have
-//! arrived is resent unchanged under the same number, so that the gateway can ignore the duplicate.
+//! Reads the records for a batch of deliveries, called a *push*, and sends them to the consumers' gateway.
+//!
+//! Invariant: a push that may have arrived is resent unchanged under the same number, so that the gateway can ignore
+//! the duplicate.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +15,14 @@ use super::deliveries::{Outgoing, Push};
 use crate::delivery::queue::responses::GatewayState;
 use crate::rpc::queues::{Attachment, Item, Request, Response};
 
-/// Bytes of one push, unless one message has more.
+/// The byte limit of one push to a gateway. A single larger message is still sent.
 const PUSH_BYTES: usize = 1 << 20;
-/// The time that a gateway gets to replace a stale attachment.
+/// The delay before resending a push that the gateway rejected, which gives the gateway time to attach again.
 const REATTACH: Duration = Duration::from_millis(500);
-/// The pause after a failure.
+/// The delay before retrying a push after a failed read or send.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A push that is ready to be sent.
+/// A push whose records have been read, kept so that it can be resent unchanged.
 pub(super) struct Sent {
     to: NodeId,
     request: Request,
@@ -29,32 +31,33 @@ pub(super) struct Sent {
     left: Vec<Outgoing>,
 }
 
-/// How a push ended.
+/// The result of one attempt to push deliveries to a gateway.
 pub(super) struct Pushed {
     pub(super) to: NodeId,
     pub(super) attachment: Attachment,
-    /// Offsets that the log does not have.
+    /// The offsets whose records are missing from the log. The leader settles these messages.
     pub(super) missing: Vec<i64>,
-    /// Deliveries that were not sent, and wait for the next push.
+    /// The deliveries that were not sent and must go into the next push.
     pub(super) left: Vec<Outgoing>,
     pub(super) outcome: Outcome,
 }
 
 pub(super) enum Outcome {
-    /// The gateway received the push.
+    /// The push is finished: the gateway received it, or the log read failed and nothing was sent.
     Taken,
-    /// The gateway does not know the attachment.
+    /// The gateway rejected the push and has no consumers of the queue, so the leader can drop the gateway.
     Stale,
-    /// The push may or may not have arrived.
+    /// The gateway has not confirmed the push. The push may still have arrived, so it must be resent unchanged.
     Lost(Box<Sent>),
 }
 
+/// Converts a delivery to its wire form. `part` is the index of the request part that carries the record's batch.
 pub(super) fn item(outgoing: &Outgoing, part: u32) -> Item {
     let Outgoing { consumer, offset, failures, redelivered } = *outgoing;
     Item { consumer, offset, failures, redelivered, part }
 }
 
-/// Reads the records of a push, and sends it.
+/// Reads the records of `push`, up to `PUSH_BYTES`, and makes the first attempt to send them to the gateway.
 pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     let Push { to, attachment, number, items } = push;
     let mut offsets: Vec<i64> = items.iter().map(|item| item.offset).collect();
@@ -88,15 +91,15 @@ pub(super) async fn run(log: Arc<ServedLog>, push: Push) -> Pushed {
     again(log, Sent { to, request, parts, missing, left }).await
 }
 
-/// Makes one attempt to send a prepared push.
+/// Makes one attempt to send a prepared push. Sleeps before returning `Outcome::Lost`, so the caller can retry at once.
 pub(super) async fn again(log: Arc<ServedLog>, sent: Sent) -> Pushed {
     let Request::Deliver { attachment, .. } = sent.request else { unreachable!("a push delivers") };
     let to = sent.to;
     let answer = log.context.send_request(to, log.local.group(), sent.request.clone(), sent.parts.clone()).await;
     let outcome = match answer {
         Ok((Response::Done, _)) => Outcome::Taken,
-        // A gateway that is not idle attaches again soon and may bring settlements, so it keeps its messages until it
-        // does or dies.
+        // Drop only an idle gateway. Any other gateway will soon attach again and may bring settlements, so it keeps
+        // its messages until it attaches or dies.
         Ok(_) if log.context.ask_gateway(to, log.local.group()).await == Some(GatewayState::Idle) => Outcome::Stale,
         answer => {
             sleep(if answer.is_ok() { REATTACH } else { RETRY_DELAY }).await;

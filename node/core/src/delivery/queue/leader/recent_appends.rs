@@ -1,7 +1,12 @@
-//! The marks of the last messages that earlier leaders appended. A gateway resends publishes whose leader failed; the
-//! next leader confirms those that its log has, without appending them again. Bounded by `RECORDS_MAX`, and in time by
-//! `gateway::LEADER_TIMEOUT`. Records that look too old are read only once a writer asks for an id, so an idle log
-//! costs no read and a stream relies on no clock. A deleted record takes its mark along.
+//! Lets a new leader recognize publishes that an earlier leader has already appended.
+//!
+//! A gateway stamps each publish with a *mark*, a timestamp and a number, and resends the publish if the leader fails.
+//! The next leader reads the marks in the log's tail, and confirms the publishes that it finds there without appending
+//! them again. The mark of a deleted record is lost.
+//!
+//! The marks are bounded in number by `RECORDS_MAX`, and in time by `gateway::LEADER_TIMEOUT`. Records that look too
+//! old to be resent are read only once a writer requests a stream id. An idle log therefore costs no read, and a
+//! stream's deduplication does not depend on clocks.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,15 +23,16 @@ use crate::delivery::queue::gateway::LEADER_TIMEOUT;
 use crate::delivery::records::Visibility;
 use crate::router::LocalPartition;
 
-/// Records that are read in all, and in one read.
+/// The maximum number of records at the end of the log that a new leader searches for resent publishes.
 const RECORDS_MAX: i64 = 4_096;
+/// The maximum number of records in one read of the log's tail.
 const READ_MAX: i64 = 512;
-/// Bytes of one read, unless one record has more.
+/// The byte limit of one read of the log's tail. A single larger record is still read.
 const READ_BYTES: usize = 1 << 20;
-/// The allowed skew of a gateway's clock, which stamps the records.
+/// The tolerated skew between this node's clock and the clock of the gateway that timestamped a record.
 const CLOCKS_DIFFER_MS: i64 = 60_000;
 
-/// A message as its gateway marked it: the time, and a number drawn for it.
+/// Identifies a publish across resends by the timestamp and the number that its gateway assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Mark {
     timestamp: i64,
@@ -34,7 +40,8 @@ struct Mark {
 }
 
 impl Mark {
-    /// A marked batch has an epoch and a sequence but no producer id.
+    /// Extracts the mark from a batch header, if it has one. A marked batch has a producer epoch and a sequence number
+    /// but no producer id.
     fn of(facts: &BatchFacts) -> Option<Self> {
         let is_marked = facts.producer_id < 0 && facts.producer_epoch >= 0 && facts.base_sequence >= 0;
         let number = (facts.producer_epoch, facts.base_sequence);
@@ -46,15 +53,15 @@ impl Mark {
 pub(crate) struct RecentAppends {
     marks: BTreeMap<Mark, Position>,
     until: Option<Instant>,
-    /// The offsets of the tail that are not read.
+    /// The offsets of the log's tail that have not been read yet.
     unread: Range<i64>,
-    /// Below this offset a record may be deleted, unreadable or too far back, so its mark is not known.
+    /// The offset below which marks may be unknown, because records are deleted, unreadable or too far back.
     known_from: i64,
 }
 
 impl RecentAppends {
-    /// For a log whose records all have deduplication keys, which outlast the records: what those say of these resent
-    /// batches and their keys.
+    /// Finds the first copies of the `resent` batches by their deduplication keys instead of reading the log. This
+    /// requires a log in which every record has such a key; the keys outlast the records.
     pub(super) fn of_keys(machine: &PartitionMachine, resent: &[(&[u8], u128)]) -> Self {
         let mut recent = Self { known_from: machine.stream().originals_from(machine.extent()), ..Self::default() };
         for (batch, key) in resent {
@@ -69,7 +76,7 @@ impl RecentAppends {
         self.marks.extend(Mark::of(facts).map(|mark| (mark, position)));
     }
 
-    /// Where the message is, if it is in the log already.
+    /// Returns the position of an earlier copy of `batch` in the log, if one is known.
     pub(super) fn find(&self, batch: &[u8]) -> Option<Position> {
         if self.marks.is_empty() {
             return None;
@@ -77,24 +84,25 @@ impl RecentAppends {
         self.marks.get(&Mark::of(&BatchFacts::read(batch).ok()?)?).copied()
     }
 
-    /// Whether a first copy at this offset or a later one would be found, once the whole tail is read.
+    /// Whether `find` would detect a first copy at the offset `floor` or later, once the whole tail has been read.
     pub(super) fn covers(&self, floor: i64) -> bool {
         floor >= self.known_from
     }
 
-    /// Whether a message that is not found may be in the tail all the same.
+    /// Whether part of the log's tail is unread, so that `find` may miss a duplicate.
     pub(super) fn is_partial(&self) -> bool {
         !self.unread.is_empty()
     }
 
-    /// Takes the newest unread offsets, for one read.
+    /// Removes and returns the newest `READ_MAX` unread offsets, or `None` if the whole tail has been read.
     fn next_read(&mut self) -> Option<Range<i64>> {
         let next = self.unread.start.max(self.unread.end - READ_MAX)..self.unread.end;
         self.unread.end = next.start;
         Some(next).filter(|next| !next.is_empty())
     }
 
-    /// Reads on, newest first, until a whole read is older than `oldest_ms`.
+    /// Collects marks from the unread tail, newest first, until all records of one read are older than `oldest_ms`. A
+    /// read error ends the search and leaves the remaining marks unknown.
     pub(super) async fn read_back(
         mut self,
         context: DeliveryContext,
@@ -105,7 +113,8 @@ impl RecentAppends {
             let mut newest = i64::MIN;
             while next < end {
                 let offsets: Vec<i64> = (next..end).collect();
-                // A message may lie behind an open transaction, and a marker is no deleted record.
+                // Read uncommitted records too: a message may follow an open transaction, and a transaction marker must
+                // not be mistaken for a deleted record.
                 let Ok(found) = context.records().records_among(Visibility::All, &local, &offsets, READ_BYTES).await
                 else {
                     return Self { unread: Range::default(), known_from: self.known_from.max(end), ..self };
@@ -128,7 +137,7 @@ impl RecentAppends {
         self
     }
 
-    /// Whether gateways have stopped resending these messages.
+    /// Whether the marks can be discarded, because gateways have stopped resending publishes from before the takeover.
     pub(crate) fn is_over(&self) -> bool {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
@@ -138,7 +147,7 @@ pub(crate) fn is_marked(batch: &[u8]) -> bool {
     BatchFacts::read(batch).is_ok_and(|facts| Mark::of(&facts).is_some())
 }
 
-/// Reads the part of the log's tail that is young enough to be resent, by this node's clock.
+/// Reads the marks of the records in the log's tail that are, by this node's clock, recent enough to be resent.
 pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> RecentAppends {
     let timeout_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
     let oldest_ms = context.clock().wall_ms().saturating_sub(timeout_ms + CLOCKS_DIFFER_MS);

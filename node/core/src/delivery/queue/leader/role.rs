@@ -1,5 +1,7 @@
-//! How a replica becomes its queue's leader, and stops being it. Invariant: the queue opens only after the leader knows
-//! all committed entries, has read the log's tail, and has given the cursor the queue's rules.
+//! Handles a replica gaining and losing the leadership of its queue.
+//!
+//! Invariant: the queue *opens*, that is, accepts requests, only after the leader knows all committed entries, has read
+//! the log's tail, and has committed the queue's rules to the cursor.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -15,13 +17,15 @@ use super::pending::PendingCommit;
 use super::{Background, Leader, LeadershipHooks, RETRY_DELAY, ServedLog, cursor_config, recent_appends};
 
 impl Leader {
-    /// Takes over once this node leads and knows all committed entries.
-    /// Deliveries are kept while the term stays the same.
+    /// Follows the replica's Raft role: takes over once this node leads and knows all committed entries, opens the
+    /// queue when the takeover is complete, and closes the queue while this node does not lead. The state of deliveries
+    /// is kept as long as the term stays the same.
     pub(super) fn follow_role(&mut self) {
         let raft = self.log.local.raft();
         let leads = raft.knows_end();
         let term = raft.status_now().term;
-        // Another leader may have renewed the queue, so a deletion mark must not be proposed in a later term.
+        // Abandon a planned deletion when the term changes. A client may have redeclared the queue under another
+        // leader, so the deletion mark must not be proposed in a later term.
         if self.usage.ending && term != self.term {
             self.step_down();
         }
@@ -56,6 +60,7 @@ impl Leader {
         }
     }
 
+    /// Resets the in-memory state for a new term, and starts to read the log's tail and to discover existing consumers.
     fn take_over(&mut self) {
         let rules = self.log.rules();
         let old_below = self.log.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
@@ -78,7 +83,7 @@ impl Leader {
             begin_stream(&*hooks, &log).await;
             recent_appends::read(log.context.clone(), log.local.clone()).await
         }));
-        // The first leader opens the cursor, so a queue without one has had no consumers.
+        // The first leader creates the cursor, so a queue without a cursor has no consumers to discover.
         self.discovery = if self.log.cursor(|_| ()).is_some() && !self.log.queue.is_stream() {
             ConsumerDiscovery::start(&self.log.context, self.log.local.group())
         } else {
@@ -86,7 +91,7 @@ impl Leader {
         };
     }
 
-    /// Reads the part of the tail that the takeover has left out.
+    /// Starts to read the older part of the log's tail, which the takeover skipped, to recognize resent records there.
     pub(super) fn read_tail(&mut self) {
         let known = self.log.queue_loop.recent();
         if known.is_partial() && self.background.recent.is_none() {
@@ -98,15 +103,17 @@ impl Leader {
 
     pub(super) fn wanted_config(&self) -> Config {
         let queue = &self.log.queue;
-        // Only the next leader of an auto-delete queue has to know of earlier consumers.
+        // Only an auto-delete queue needs its next leader to know that there have been consumers.
         let config = cursor_config::of(&self.log.rules(), queue.spec.auto_delete && self.usage.had_consumers);
         let config = Config { priority: queue.spec.priority_default(), ..config };
 
-        // In a topic that outlives the queue, the mark would also delete the next queue of that topic.
+        // Store the deletion mark only if the queue owns its topic. In a topic that outlives the queue, the mark would
+        // also delete the next queue that is declared on that topic.
         if self.usage.ending && queue.made_topic { cursor_config::marked(config) } else { config }
     }
 
-    /// The config that the cursor needs; `None` if it has that config already, and for a stream.
+    /// Returns the config that must be committed to the cursor, or `None` if the cursor is up to date or the log is a
+    /// stream.
     pub(super) fn missing_config(&self) -> Option<Config> {
         if self.log.queue.is_stream() {
             return None;
@@ -117,7 +124,7 @@ impl Leader {
         if is_stored { None } else { Some(config) }
     }
 
-    /// Closes the queue, refuses all waiting callers and drops the work in flight.
+    /// Closes the queue, rejects all waiting requests and cancels the background work.
     pub(super) fn step_down(&mut self) {
         self.log.open.store(false, Ordering::Release);
         self.services.hooks.reset_caches();
@@ -132,14 +139,15 @@ impl Leader {
         self.usage.ending = false;
     }
 
-    /// Makes the loop take over again in the same term.
+    /// Steps down and forgets the term, so that the loop repeats the takeover without a new election.
     pub(super) fn restart(&mut self) {
         self.step_down();
         self.term = 0;
     }
 }
 
-/// The first leader of a stream with its own topic makes the log give ids by time, and obey the stream's rules.
+/// Prepares a stream's log before a new leader opens it: commits the stream's rules and, if the stream owns its topic
+/// and has not begun yet, makes the log assign time-based ids. Retries until both steps succeed.
 async fn begin_stream(hooks: &dyn LeadershipHooks, log: &ServedLog) {
     while hooks.commit_rules().await.is_err() {
         sleep(RETRY_DELAY).await;

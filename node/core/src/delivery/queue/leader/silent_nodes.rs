@@ -1,5 +1,7 @@
-//! Messages that were taken from silent nodes. When such a node returns, they show which of its consumers lost messages
-//! to others. Bounded by the ranges of offsets that the nodes may have held.
+//! Tracks the messages that a queue's leader has taken back from *silent* (unresponsive) nodes.
+//!
+//! When such a node returns, the leader can tell which of the node's consumers lost messages to redelivery. Memory is
+//! bounded by the offset ranges that the nodes may have held.
 use std::collections::BTreeSet;
 
 use model::NodeId;
@@ -10,14 +12,14 @@ use crate::rpc::queues::Hold;
 #[derive(Default)]
 pub(super) struct SilentNodes {
     nodes: BTreeSet<NodeId>,
-    /// Offsets that the silent nodes may hold.
+    /// The offsets that consumers on the unresponsive nodes may still hold.
     taken: OffsetSet,
     /// The offsets in `taken` that have been redelivered.
     given: OffsetSet,
 }
 
 impl SilentNodes {
-    /// Records a silent node and the ranges that it may hold.
+    /// Records an unresponsive node and the half-open offset ranges that its consumers may hold.
     pub(super) fn mark_silent(&mut self, node: NodeId, held: impl IntoIterator<Item = (i64, i64)>) {
         self.nodes.insert(node);
         for (from, to) in held {
@@ -35,12 +37,13 @@ impl SilentNodes {
         }
     }
 
-    /// Whether any of these messages was redelivered while the node was silent.
+    /// Whether any message in `holds` was redelivered while `node` was unresponsive.
     pub(super) fn has_lost(&self, node: NodeId, holds: &[Hold]) -> bool {
         self.nodes.contains(&node) && holds.iter().any(|hold| self.given.count(hold.first, hold.end) > 0)
     }
 
-    /// The node is back, and none of its consumers lost anything.
+    /// Records that `node` has returned and that all of its consumers were admitted. The tracked offsets are discarded
+    /// when the last node has returned.
     pub(super) fn mark_back(&mut self, node: NodeId) {
         if self.nodes.remove(&node) && self.nodes.is_empty() {
             *self = Self::default();

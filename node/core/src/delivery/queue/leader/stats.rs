@@ -1,5 +1,7 @@
-//! A queue's statistics. The leader loop publishes them each turn, and rates come from successive samples. Reading them
-//! does not wake the loop and does not count as using the queue.
+//! The statistics of a queue.
+//!
+//! The leader loop publishes them in every turn, and rates are computed from successive samples. Reading the statistics
+//! neither wakes the loop nor counts as a use of the queue for `x-expires`.
 use std::time::Duration;
 
 use model::controller::topology::Arguments;
@@ -10,7 +12,7 @@ use super::Now;
 use crate::rpc::channels::ConsumerKey;
 use crate::rpc::queues::{QueueCounts, QueueTraffic};
 
-/// Ready messages, and the bytes of their bodies.
+/// The length of a queue: the number of ready messages and the total size of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Length {
     pub(crate) messages: u64,
@@ -18,7 +20,7 @@ pub(crate) struct Length {
 }
 
 impl Length {
-    /// `None` if the queue has no limit.
+    /// Returns the limits set by `x-max-length` and `x-max-length-bytes`, or `None` if the queue has neither.
     pub(crate) fn max_of(rules: &Arguments) -> Option<Self> {
         rules.max_length.or(rules.max_length_bytes)?;
         let bound = |limit: Option<i64>| limit.map_or(u64::MAX, i64::unsigned_abs);
@@ -33,26 +35,26 @@ impl Length {
 /// The shortest interval over which rates are averaged.
 const RATE_OVER: Duration = Duration::from_secs(5);
 
-/// The statistics that only the loop knows, as of its last turn.
+/// A snapshot of the unreplicated delivery statistics, which the leader loop refreshes in every pass.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LeaderStats {
-    /// Unacknowledged, or settled and not yet committed.
+    /// The number of messages that are unacknowledged, or whose settlement is not committed yet.
     pub(crate) taken: u64,
-    /// Delivered and not yet acknowledged.
+    /// The number of messages that are delivered but not yet acknowledged.
     pub(crate) unacked: u64,
     pub(crate) consumers: u64,
-    /// The start of the oldest delivery, by the steady clock.
+    /// When the oldest unacknowledged delivery started, in milliseconds of the steady clock.
     pub(crate) oldest_since: Option<i64>,
-    /// Deliveries of this leader.
+    /// The number of deliveries since this leader took over.
     pub(crate) delivered: u64,
-    /// Deliveries that were marked as redelivered.
+    /// The number of this leader's deliveries that had the redelivered flag.
     pub(crate) redelivered: u64,
-    /// Only with `x-single-active-consumer`.
+    /// The active consumer, if the queue has `x-single-active-consumer`.
     pub(crate) single_active: Option<ConsumerKey>,
 }
 
 impl LeaderStats {
-    /// Messages in the queue by state. Those that wait for the end of a transaction count as delayed.
+    /// Counts the queue's messages by state. Messages that wait for an open transaction to end count as delayed.
     pub(crate) fn counts(&self, cursor: &AckSet, last_stable: i64, now: Now) -> QueueCounts {
         let counts = cursor.counts(now.wall);
         let unstable = cursor.ready_in(last_stable, cursor.state().next, now.wall);
@@ -67,7 +69,7 @@ impl LeaderStats {
     }
 }
 
-/// The last sample, and the publish and deliver rates up to it.
+/// Computes a queue's publish and delivery rates, in that order and per second, from samples of its counters.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     sampled: Option<(Instant, QueueTraffic)>,
@@ -103,7 +105,7 @@ mod tests {
         assert_eq!(meter.rates, (0.0, 0.0));
         meter.sample(start + RATE_OVER * 2, at(2_000, 27));
         assert_eq!(meter.rates, (100.0, 2.0));
-        // A new leader begins to count deliveries anew.
+        // A new leader counts deliveries from zero.
         meter.sample(start + RATE_OVER * 4, at(2_000, 0));
         assert_eq!(meter.rates, (0.0, 0.0));
     }

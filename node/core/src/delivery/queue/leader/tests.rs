@@ -1,4 +1,4 @@
-//! The deliveries of a queue's leader, rule by rule, on a cursor without a raft.
+//! Tests each delivery rule of a queue's leader against an in-memory cursor, without Raft.
 use model::NodeId;
 use model::cursor::ackset::keys::Read;
 use model::cursor::ackset::{AckSet, Command, Fact, Reason, Settlement};
@@ -36,7 +36,7 @@ fn hold(offset: i64, failures: u32) -> Hold {
     Hold { first: offset, end: offset + 1, failures }
 }
 
-/// Syncs a gateway's full list of consumers. Returns how many are refused, or `None` for a stale attachment.
+/// Syncs a gateway's full list of consumers. Returns how many are rejected, or `None` for a stale attachment.
 fn sync_consumers(
     deliveries: &mut Deliveries,
     cursor: &AckSet,
@@ -60,7 +60,7 @@ fn synced(from: NodeId, number: u64, who: &[ConsumerState]) -> ConsumerSync {
     }
 }
 
-/// Syncs the one consumer of a gateway, and returns its place if it is admitted.
+/// Syncs a gateway's only consumer, and returns the consumer's rank if it is admitted.
 fn report(
     deliveries: &mut Deliveries,
     cursor: &AckSet,
@@ -74,7 +74,7 @@ fn report(
     deliveries.ranks(&synced).into_values().next()
 }
 
-/// Delivers, and returns the node, consumer, offset and redelivered flag of each pushed message.
+/// Runs a delivery pass, and returns the node, consumer, offset and redelivered flag of each pushed message.
 fn leaves(deliveries: &mut Deliveries, cursor: &AckSet) -> Vec<(u32, u64, i64, bool)> {
     deliveries.deliver(cursor, Now::default(), 1_000);
     let mut all = Vec::new();
@@ -302,7 +302,7 @@ fn a_message_taken_by_get_stays_with_its_consumer() {
     assert_eq!(get(&mut deliveries, 1, 6), Some(Some(0)));
 }
 
-/// Runs `count` liveness checks in which every node is silent.
+/// Runs `count` liveness checks in which no node responds, and returns the nodes that were dropped as unresponsive.
 fn check_in_vain(deliveries: &mut Deliveries, count: usize, has_ended: bool) -> Vec<NodeId> {
     (0..count).flat_map(|_| deliveries.check_gateways(|_| None, |_| has_ended)).collect()
 }

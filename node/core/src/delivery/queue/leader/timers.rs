@@ -1,5 +1,7 @@
-//! The timers of a queue's leader, and the time at which its loop must wake if no event wakes it sooner.
-//! Invariant: a timer counts only while a turn would act on it; a due timer that no turn resets would spin the loop.
+//! The timers of a queue's leader, which determine when its loop wakes if no event arrives.
+//!
+//! Invariant: a timer is armed only while a turn would act on it. A due timer that no turn resets would make the loop
+//! spin.
 use std::time::Duration;
 
 use model::pauses::Pauses;
@@ -12,24 +14,24 @@ use crate::delivery::dead_letters;
 
 /// How often remote gateways are checked for liveness.
 pub(super) const GATEWAY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest sleep towards a time of day, since the clock may be corrected meanwhile.
+/// The longest sleep toward a wall-clock deadline. The sleep is capped because the clock may be adjusted meanwhile.
 const WALL_SLEEP_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Timers {
-    /// The earliest time of the next proposal.
+    /// The earliest time for the next proposal. A failed proposal moves this time forward.
     pub(super) propose_at: Instant,
-    /// The earliest time of the next round of dead letters.
+    /// The earliest time at which the leader may send dead letters again.
     pub(super) dead_letters_at: Instant,
     pub(super) dead_letter_backoff: Pauses,
-    /// The last liveness check of gateways.
+    /// When the leader last checked the liveness of the gateways.
     pub(super) gateways_checked: Instant,
-    /// The last check for deleted sources of dead letters.
+    /// When the leader last checked for deleted sources of dead letters.
     pub(super) sources_checked: Instant,
-    /// When this term began.
+    /// When this node took over as the queue's leader.
     pub(super) led: Instant,
-    /// The last use of the queue, for `x-expires`.
+    /// When a client last used the queue. `x-expires` counts from this time.
     pub(super) used: Instant,
-    /// The last warning about `QUEUE_HELD_MAX`.
+    /// When the leader last warned that the queue has `QUEUE_HELD_MAX` unacknowledged messages.
     pub(super) warned: Option<Instant>,
 }
 
@@ -49,7 +51,7 @@ impl Timers {
     }
 }
 
-/// The earliest of several times; `None` while there is none.
+/// Accumulates the earliest of several wake-up times. Holds `None` until a time is added.
 struct Wake(Option<Instant>);
 
 impl Wake {
@@ -59,7 +61,7 @@ impl Wake {
 }
 
 impl Leader {
-    /// When the next timer is due.
+    /// Returns when the leader loop must wake for its next timer, or `None` if it can sleep until an event arrives.
     pub(super) fn next_wake(&self, now: Now) -> Option<Instant> {
         let mut wake = Wake(None);
         // A proposal in flight needs no timer, since its outcome wakes the loop.
@@ -108,7 +110,7 @@ impl Leader {
     }
 }
 
-/// At least a millisecond, so that the clock has moved when the loop wakes.
+/// Returns the time until `then_ms`, but at least a millisecond, so that the clock has advanced when the loop wakes.
 fn time_until(then_ms: i64, now_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(then_ms - now_ms).unwrap_or(0).max(1))
 }

@@ -1,5 +1,7 @@
-//! Keeps the leader's list of consumers equal to what their gateways report, and refuses the consumers that may not
-//! join. Invariant: removing a consumer frees its messages at once.
+//! Keeps the leader's list of consumers in sync with the reports of their gateways, and rejects consumers that may not
+//! join.
+//!
+//! Invariant: removing a consumer frees its messages for redelivery immediately, without a write to the log.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
@@ -15,7 +17,8 @@ use crate::delivery::types::CREDIT_MAX;
 use crate::rpc::queues::{Attachment, ConsumerState};
 
 impl Deliveries {
-    /// Updates the consumers of one gateway, and returns those that are refused.
+    /// Applies a gateway's report of its consumers. Returns the number of each rejected consumer with the reason. The
+    /// messages that newly admitted consumers already hold time out at `deadline`.
     pub fn sync_consumers(
         &mut self,
         cursor: &AckSet,
@@ -27,14 +30,15 @@ impl Deliveries {
         if self.is_stale(from, attachment) {
             return Err(StaleAttachment);
         }
-        // Other consumers have moved up while a gateway was away, unless the leader was new and waited for it.
+        // The consumers of a dropped gateway lose their ranks, because other consumers have moved up in the meantime.
+        // Ranks are kept if the gateway is still attached, or if a new leader is still waiting for reports.
         let keeps_ranks = phase != Phase::Settled || self.attachment(from).is_some();
         if self.attachment(from) != Some(attachment) {
             self.leave(from);
             self.open(from, attachment);
         }
 
-        // Remove consumers before adding any: one of them may be exclusive.
+        // Remove consumers before adding any, because a departed exclusive consumer would block the new ones.
         self.gone(from, synced.gone.iter().copied());
         if all {
             let named: BTreeSet<u64> = synced.consumers.iter().map(|state| state.consumer).collect();
@@ -43,7 +47,8 @@ impl Deliveries {
             self.gone(from, others.into_iter().filter(|consumer| !named.contains(consumer)));
         }
 
-        // New consumers come last, or an exclusive one that has left would get its successor refused.
+        // Handle new consumers last. Otherwise an exclusive consumer that this report cancels would cause its successor
+        // to be rejected.
         let joins = |state: &ConsumerState| synced.sync_states.get(&state.consumer).is_some_and(|one| one.joins);
         let mut consumers: Vec<&ConsumerState> = synced.consumers.iter().collect();
         consumers.sort_by_key(|state| (self.id(from, state.consumer).is_none(), joins(state)));
@@ -54,7 +59,8 @@ impl Deliveries {
                 self.update(id, state, all);
                 continue;
             }
-            // A gateway that has yet to report may have an exclusive consumer, or an earlier one. This one asks again.
+            // A gateway that has not reported yet may have an exclusive or an older consumer. Skip the new consumer for
+            // now; its gateway reports it again.
             if phase == Phase::Discovering && joins(state) && state.holds.is_empty() {
                 continue;
             }
@@ -83,7 +89,7 @@ impl Deliveries {
         Ok(refused)
     }
 
-    /// Whether the gateway has made a later attachment in the same session, or this one has ended.
+    /// Whether `attachment` has ended, or the gateway has replaced it with a later attachment of the same session.
     fn is_stale(&self, node: NodeId, attachment: Attachment) -> bool {
         match (self.attachment(node), self.ended.get(&node)) {
             (Some(current), _) => current.session == attachment.session && current.number > attachment.number,
@@ -105,13 +111,14 @@ impl Deliveries {
         self.gateways.insert(node, gateway);
     }
 
-    /// The places of those reported consumers that are admitted.
+    /// Returns the ranks of the admitted consumers in a gateway's report. The gateway keeps them for the next leader.
     pub fn ranks(&self, synced: &ConsumerSync) -> Ranks {
         let rank = |number: &u64| Some((*number, self.consumers.get(&self.id(synced.from, *number)?)?.rank));
         synced.sync_states.keys().filter_map(rank).collect()
     }
 
-    /// `has_holds` says that `state` lists the messages that the consumer holds.
+    /// Updates a known consumer from its gateway's report. `has_holds` means that `state` lists all messages that the
+    /// consumer holds.
     fn update(&mut self, id: ConsumerId, state: &ConsumerState, has_holds: bool) {
         self.set_credit(id, state.credit.min(CREDIT_MAX) as usize);
         if let Some(known) = self.consumers.get_mut(&id) {
@@ -119,7 +126,8 @@ impl Deliveries {
             known.gets = state.gets;
         }
 
-        // A delivery that never reached the gateway will not be answered.
+        // Stop waiting for timed-out deliveries that never reached the gateway, because the consumer cannot settle
+        // them.
         if has_holds {
             let is_held = |offset: &i64| {
                 let hold = state.holds.get(state.holds.partition_point(|hold| hold.end <= *offset));
@@ -129,6 +137,7 @@ impl Deliveries {
         }
     }
 
+    /// Adds a consumer that this leader does not know yet, and claims the messages that the consumer already holds.
     fn admit(
         &mut self,
         cursor: &AckSet,
@@ -146,14 +155,15 @@ impl Deliveries {
             return Err(NotAdmitted::Exclusive);
         }
 
-        // A released build remembers no place, but a consumer that holds messages was the active one.
+        // A gateway on an older release reports no rank. A consumer that holds messages must have been the active
+        // consumer, so it ranks first.
         let by_holds = if state.holds.is_empty() { None } else { Some(0) };
         let rank = self.eligibility.rank(sync_state.and_then(|sync_state| sync_state.rank).or(by_holds));
         let credit = state.credit.min(CREDIT_MAX) as usize;
         let pace = max_rate.map(Pace::new);
         let id = self.add(Consumer { gateway: from, number, credit, priority, exclusive, pace, gets, rank });
 
-        // A message that the consumer has not answered, and that is no longer its own, has timed out.
+        // If the consumer still holds an unsettled message that it can no longer claim, that delivery has timed out.
         let may_be_late = self.eligibility.times_out && sync_state.is_some_and(|sync_state| !sync_state.settles);
         for hold in &state.holds {
             for offset in hold.first.max(0)..hold.end.min(cursor.state().next) {
@@ -181,8 +191,10 @@ impl Deliveries {
         self.gateways.get(&from)?.consumers.get(&number).copied()
     }
 
-    /// Lowering the credit frees all unsent deliveries of the consumer. They count as seen only if there are other
-    /// consumers, which may have got later messages: first deliveries come in order.
+    /// Sets a consumer's credit. Lowering the credit frees all of the consumer's unsent deliveries.
+    ///
+    /// If there are other consumers, the freed messages will be flagged as redelivered. Those consumers may already
+    /// have received later messages, and first deliveries must arrive in order.
     fn set_credit(&mut self, id: ConsumerId, credit: usize) {
         let is_alone = self.consumers.len() == 1;
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
@@ -208,7 +220,7 @@ impl Deliveries {
         self.dispatch.applied(freed);
     }
 
-    /// Removes consumers and frees their messages.
+    /// Removes the given consumers of the gateway `from`, and frees their messages for redelivery.
     pub fn gone(&mut self, from: NodeId, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             let Some(gateway) = self.gateways.get_mut(&from) else { return };
@@ -219,7 +231,7 @@ impl Deliveries {
         self.recount();
     }
 
-    /// Removes a gateway with its consumers.
+    /// Removes a gateway and its consumers, ends its attachment, and frees their messages for redelivery.
     pub fn leave(&mut self, node: NodeId) {
         let Some(gateway) = self.gateways.remove(&node) else { return };
         self.ended.insert(node, gateway.attachment);
@@ -238,7 +250,8 @@ impl Deliveries {
         self.dispatch.applied(held.into_iter().map(|offset| (offset, offset + 1)));
     }
 
-    /// Recounts the consumers and picks the single active one.
+    /// Recomputes the consumer count, the delivery mode and the single active consumer after the consumers have
+    /// changed.
     pub(super) fn recount(&mut self) {
         let consuming = self.consumers.values().filter(|consumer| !consumer.gets);
         self.consuming = consuming.clone().count() as u64;

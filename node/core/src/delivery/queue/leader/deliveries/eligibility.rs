@@ -1,6 +1,10 @@
-//! Which consumers are served: not one that is late, having let a delivery time out, and in a queue with a single
-//! active consumer only the first in line. Invariant: both follow from what gateways report, so a new leader decides as
-//! its predecessor did.
+//! Decides which consumers of a queue may receive messages.
+//!
+//! A consumer that lets a delivery time out is *late*, and receives nothing until it settles that delivery. With
+//! `x-single-active-consumer`, only the first consumer by *rank*, the order of joining, receives messages.
+//!
+//! Invariant: lateness and ranks can be rebuilt from the gateways' reports, so a new leader decides as its predecessor
+//! did.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,17 +18,18 @@ use crate::delivery::queue::sync_state::Rank;
 
 #[derive(Default)]
 pub(super) struct Eligibility {
-    /// `x-single-active-consumer`.
+    /// Whether the queue has `x-single-active-consumer`.
     is_single: bool,
-    /// A higher `x-priority` goes first, as in RabbitMQ's quorum queues.
+    /// Whether `x-priority` takes precedence over rank in choosing the active consumer, as in RabbitMQ's quorum queues.
     heeds_priority: bool,
-    /// The queue has a consumer timeout.
+    /// Whether the queue has a consumer timeout.
     pub(super) times_out: bool,
     pub(super) active: Option<ConsumerId>,
     last_rank: Rank,
-    /// The timed-out deliveries that each late consumer has yet to answer.
+    /// The offsets of the timed-out deliveries that each consumer must settle before it receives messages again.
     late: BTreeMap<ConsumerId, BTreeSet<i64>>,
-    /// The consumers whose answers a quota delays, and which therefore cannot become late.
+    /// The consumers whose acknowledgements are delayed by a quota. Their deliveries are extended instead of timing
+    /// out.
     pub(super) renewing: BTreeSet<ConsumerId>,
 }
 
@@ -38,7 +43,8 @@ impl Eligibility {
         }
     }
 
-    /// The place of a consumer that had `before`, or else the last one.
+    /// Returns the rank for a consumer: its previous rank `before` if there is one, or else a new rank behind all
+    /// others.
     pub(super) fn rank(&mut self, before: Option<Rank>) -> Rank {
         let rank = before.unwrap_or(self.last_rank.saturating_add(1));
         self.last_rank = self.last_rank.max(rank);
@@ -53,7 +59,8 @@ impl Eligibility {
         !self.is_single && self.late.is_empty()
     }
 
-    /// Changes what a late consumer has yet to answer. Returns whether that ends its lateness.
+    /// Applies `change` to a consumer's set of timed-out deliveries, if it has any. Returns true if the set became
+    /// empty, which makes the consumer eligible again.
     pub(super) fn update_late(&mut self, id: ConsumerId, change: impl FnOnce(&mut BTreeSet<i64>)) -> bool {
         let Some(late) = self.late.get_mut(&id) else { return false };
         change(late);
@@ -74,13 +81,14 @@ impl Eligibility {
 }
 
 impl Deliveries {
-    /// Whether the single active consumer must wait, because the one before it still holds messages.
+    /// Whether the single active consumer must wait because a previously active consumer still holds messages.
     pub(super) fn hands_over(&self) -> bool {
         let Some(active) = self.eligibility.active else { return false };
         self.consumers.iter().any(|(id, other)| *id != active && !other.gets && self.dispatch.count_of(*id) > 0)
     }
 
-    /// Passes a consumer over until it answers this delivery, and sends it to the end of the line.
+    /// Records that the delivery of `offset` has timed out. The consumer moves to the last rank, and receives no
+    /// messages until it settles that delivery.
     pub(super) fn mark_late(&mut self, id: ConsumerId, offset: i64) {
         let Some(consumer) = self.consumers.get_mut(&id).filter(|_| !planted::is(Bug::HungConsumerFed)) else { return };
         if !self.eligibility.late.contains_key(&id) {
@@ -89,7 +97,8 @@ impl Deliveries {
         self.eligibility.late.entry(id).or_default().insert(offset);
     }
 
-    /// Notes whether a quota delays the consumer's answers. Its timeouts start anew when that ends.
+    /// Records whether a quota delays the consumer's acknowledgements. When the delay ends, the consumer's deliveries
+    /// are extended to `deadline`.
     pub(super) fn set_renewing(&mut self, id: ConsumerId, renews: bool, deadline: i64) {
         if renews {
             self.eligibility.renewing.insert(id);
@@ -98,15 +107,17 @@ impl Deliveries {
         }
     }
 
-    /// Gives the consumers whose answers a quota delays until `deadline`.
+    /// Extends to `deadline` the deliveries of all consumers whose acknowledgements are delayed by a quota.
     pub fn renew(&mut self, deadline: i64) {
         for id in &self.eligibility.renewing {
             self.dispatch.renew(*id, deadline);
         }
     }
 
-    /// Ends the deliveries whose consumer timeout has passed. Returns each offset, and whether its consumer is to
-    /// blame: the message has left this node, and `answers` holds for the consumer's gateway.
+    /// Ends up to `count_max` deliveries whose consumer timeout has passed.
+    ///
+    /// Returns each offset with a flag that says whether the timeout counts as a failed delivery. It counts only if the
+    /// message has left the outbox and `answers` reports the consumer's gateway as responsive.
     pub fn overdue(&mut self, now: Now, count_max: usize, answers: impl Fn(NodeId) -> bool) -> Vec<(i64, bool)> {
         let outboxes = self.gateways.values().flat_map(|gateway| &gateway.outbox);
         let unsent: BTreeSet<i64> = outboxes.map(|outgoing| outgoing.offset).collect();

@@ -1,25 +1,28 @@
-//! Drops the gateways whose nodes died or fell silent. Invariant: the messages of a silent node are remembered, so that
-//! the node learns on its return which of them were redelivered.
+//! Drops the gateways whose nodes have died or are *silent*: unresponsive, but possibly still running.
+//!
+//! Invariant: the leader remembers the messages of a silent node, so that it can tell the returning node which
+//! consumers lost messages to redelivery.
 use model::NodeId;
 use model::cursor::ackset::AckSet;
 
 use super::Deliveries;
 
-/// Failed liveness checks in a row after which a gateway whose process has ended is dropped.
+/// The number of consecutive failed liveness checks after which a gateway is dropped if its process has ended.
 const DEAD_CHECKS: u32 = 4;
-/// A gateway that is only silent gets more checks: it may be paused while its clients still work.
+/// The number of consecutive failed liveness checks after which any gateway is dropped. This limit is higher than
+/// `DEAD_CHECKS`, because the node may only be paused while its clients still process their messages.
 const SILENT_CHECKS: u32 = 10;
 
 impl Deliveries {
-    /// Records the gateway's boot id, unless one is known.
+    /// Records the first known boot id of a gateway, so that liveness checks can detect a restart.
     pub fn set_boot(&mut self, node: NodeId, boot: Option<u64>) {
         if let Some(gateway) = self.gateways.get_mut(&node) {
             gateway.boot = gateway.boot.or(boot);
         }
     }
 
-    /// Drops gateways that died, restarted or were silent too long, and returns the silent ones. `boot` gives a live
-    /// node's boot id.
+    /// Runs one liveness check, and drops the gateways that have died, restarted or been unresponsive for too long.
+    /// Returns only the unresponsive ones. `boot` returns a node's boot id, or `None` if the node is not responding.
     pub fn check_gateways(
         &mut self,
         boot: impl Fn(NodeId) -> Option<u64>,
@@ -48,7 +51,7 @@ impl Deliveries {
         silent
     }
 
-    /// Frees the messages of a silent node, and remembers them in case it returns.
+    /// Drops an unresponsive gateway and frees its messages, but remembers their offsets in case the node returns.
     fn mark_silent(&mut self, node: NodeId) {
         let consumers = self.gateways.get(&node).into_iter().flat_map(|gateway| gateway.consumers.values());
         let held: Vec<i64> = consumers.flat_map(|id| self.dispatch.held(*id)).collect();
@@ -56,7 +59,8 @@ impl Deliveries {
         self.leave(node);
     }
 
-    /// Records nodes that did not report in time. They may hold any message that an earlier leader delivered.
+    /// Records the nodes that did not report their consumers to a new leader in time. These nodes may hold any
+    /// unsettled message that an earlier leader delivered.
     pub fn missed(&mut self, cursor: &AckSet, nodes: impl IntoIterator<Item = NodeId>) {
         let old = (cursor.state().floor, self.old_below);
         for node in nodes {
@@ -64,7 +68,7 @@ impl Deliveries {
         }
     }
 
-    /// Whether a node that is silent may still have consumers.
+    /// Whether the queue may still have consumers on an unresponsive node.
     pub fn has_silent_nodes(&self) -> bool {
         !self.silent_nodes.is_empty()
     }

@@ -1,15 +1,17 @@
-//! Cuts the outbox of each gateway into numbered pushes. Invariant: a gateway has at most one push on its way, so its
-//! deliveries arrive in order.
+//! Splits each gateway's unsent deliveries into numbered batches, called pushes.
+//!
+//! Invariant: at most one push per gateway is in flight, so the gateway receives its deliveries in order.
 use model::NodeId;
 
 use super::{Deliveries, Outgoing, Push};
 use crate::rpc::queues::Attachment;
 
-/// Messages of one push, at most.
+/// The maximum number of messages in one push to a gateway.
 const PUSH_MAX: usize = 256;
 
 impl Deliveries {
-    /// Pushes that can be made now.
+    /// Takes the next batch of unsent deliveries for each gateway that has no push in flight. The caller must send
+    /// them.
     pub fn pushes(&mut self) -> Vec<Push> {
         let mut pushes = Vec::new();
         for (node, gateway) in &mut self.gateways {
@@ -26,7 +28,8 @@ impl Deliveries {
         pushes
     }
 
-    /// Ends a push, and puts the unsent deliveries in `left` back into the outbox.
+    /// Completes the push in flight to the gateway `to`. The deliveries in `left` were not sent, and return to the
+    /// front of the gateway's outbox.
     pub fn pushed(&mut self, to: NodeId, attachment: Attachment, left: Vec<Outgoing>) {
         let Some(gateway) = self.gateways.get_mut(&to) else { return };
         if gateway.attachment != attachment {
@@ -41,7 +44,7 @@ impl Deliveries {
         }
     }
 
-    /// Drops the gateway if `attachment` is still its current one.
+    /// Drops a gateway that has rejected a push for `attachment`, unless the gateway has attached again since.
     pub fn drop_stale(&mut self, to: NodeId, attachment: Attachment) {
         if self.attachment(to) == Some(attachment) {
             self.leave(to);
