@@ -1,4 +1,11 @@
-//! What operators do to named cursors, from any node: each entry has all its checks, and says what it has changed.
+//! Lets operators inspect, create, move, configure, redrive and delete named cursors through any node.
+//!
+//! `cursor_for` resolves an address and authorizes the caller. Each operation then does all of its own validation,
+//! sends the change to the log's leader through `consumer/gateway.rs`, and returns what it changed. The cursors of a
+//! share group cannot be moved, configured or deleted here, because they are managed through their group.
+//!
+//! This component keeps no state. During a failover the gateway retries; if no leader responds in time, the operation
+//! fails with `CursorError::Unavailable`, and its outcome is unknown.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -21,13 +28,14 @@ use crate::delivery::{CursorStart, NamedCursor, RangeBound, ReadRange, SeekTo, S
 use crate::rpc::cursors::CursorMessage;
 use crate::rpc::requests::CursorMessages;
 
-/// How people name a cursor.
+/// The names by which an operator identifies a named cursor.
 #[derive(Clone, Copy, Debug)]
 pub struct CursorAddress<'a> {
     pub vhost: &'a str,
-    /// A stream or a queue of the virtual host, or else a topic.
+    /// The name of a stream or queue in the virtual host. In the default virtual host, a topic name is accepted as a
+    /// fallback.
     pub stream: &'a str,
-    /// Needed if the topic has several.
+    /// The partition index, which is required if the topic has more than one partition.
     pub partition: Option<i32>,
     pub name: &'a str,
 }
@@ -44,7 +52,7 @@ pub enum CursorError {
     /// The state of the cluster forbids the change.
     #[error("{0}")]
     Refused(String),
-    /// A change may have been made.
+    /// The leader is unavailable. The requested change may or may not have been applied.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -105,8 +113,8 @@ impl CursorAdministration {
         Self { context: streams.context().clone(), streams, consumers, reports }
     }
 
-    /// The topic of a stream or a queue, or else the topic of this name. Only a caller that may describe it learns
-    /// whether it exists.
+    /// Returns the topic that stores the stream or queue `name`, or else the topic called `name`. Authorization errors
+    /// take precedence, so only a caller that may describe the topic learns whether it exists.
     pub fn topic_for(&self, caller: &Caller, vhost: &str, name: &str) -> Result<Arc<Topic>, CursorError> {
         let topic = self.topic_behind(vhost, name);
         let name = topic.as_ref().map_or(name, |topic| &topic.name);
@@ -124,7 +132,8 @@ impl CursorAdministration {
         topic.cloned().ok_or_else(|| CursorError::Missing(format!("stream or topic {name} does not exist")))
     }
 
-    /// The cursor at an address, which need not exist, for a caller that may do `action` to it.
+    /// Resolves `address`, and authorizes `caller` to perform `action` on the cursor. The log must exist, but the
+    /// cursor need not.
     pub fn cursor_for<A: Action>(
         &self,
         caller: &Caller,
@@ -138,6 +147,7 @@ impl CursorAdministration {
         match self.stream_at(address) {
             Ok(stream) => Ok(access.authorize(caller, action, stream.cursor(address.name))?),
             Err(absent) => {
+                // Only a caller that may describe the topic learns why the address is invalid.
                 access.authorize(caller, Describe, Resource::topic(address.stream))?;
                 Err(absent)
             }
@@ -173,7 +183,8 @@ impl CursorAdministration {
         Ok(NamedCursorDetail { cursor: report, consumers: consumers.into_iter().map(shown).collect() })
     }
 
-    /// Up to `count` unread, pending and dead messages from the offset `from` on. It may return fewer than exist.
+    /// Returns up to `count` unread, pending and dead messages, starting at offset `from`. The response is limited in
+    /// size, so a short result does not mean that no more messages exist.
     pub async fn peek_cursor(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -196,7 +207,8 @@ impl CursorAdministration {
         Ok(planned)
     }
 
-    /// Earlier messages count as read, and later ones are handed out again. Pending messages stay pending.
+    /// Moves the cursor to `to`. Messages before that position count as read, and messages from there on are delivered
+    /// again. Pending messages stay pending.
     pub async fn move_cursor(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -220,13 +232,15 @@ impl CursorAdministration {
             .seek_cursor(cursor, CursorStart::Offset(moved.offset))
             .await
             .map_err(|error| cursor.failed(error))?;
+        // The planned count ignores the subject filter, so the leader must count again.
         if before.rules.leases.is_some_and(|leases| !leases.subjects.is_empty()) {
             moved.unread_after = self.existing(cursor).await?.unread;
         }
         Ok(moved)
     }
 
-    /// A position becomes an offset once, so that a call which is repeated skips nothing more.
+    /// Resolves `to` to an offset, and counts the messages from there on. The offset is fixed before the cursor moves,
+    /// so that a retried move to the end does not skip messages that were appended in between.
     async fn plan_move(&self, cursor: &NamedCursor, to: SeekTo) -> Result<CursorMove, CursorError> {
         let mark = match to {
             SeekTo::Start => RangeBound::START,
@@ -246,7 +260,8 @@ impl CursorAdministration {
         Ok(CursorMove { offset: page.rest.start, unread_before: 0, unread_after: page.left })
     }
 
-    /// Sets rules by name; an empty value unsets one. Returns all rules that are set.
+    /// Changes the cursor's settings by name; an empty value unsets a setting. Returns all settings that have a value
+    /// afterward.
     pub async fn set_rules(
         &self,
         caller: &Caller,
@@ -266,15 +281,16 @@ impl CursorAdministration {
         Ok(self.existing(cursor).await?.rules.named())
     }
 
-    /// Makes up to `limit` dead messages unread again, the oldest first. Nothing is appended, so no other cursor sees
-    /// them twice.
+    /// Marks up to `limit` dead messages as unread, oldest first. No record is appended, so the log's other cursors do
+    /// not see the messages twice.
     pub async fn redrive_cursor(
         &self,
         cursor: &Permit<Read, NamedCursor>,
         limit: u64,
         dry_run: bool,
     ) -> Result<CursorRedriven, CursorError> {
-        // The count is fixed first, so that messages which die again do not go round for ever.
+        // The count is fixed in advance, so that messages that fail again during the redrive cannot keep the loop
+        // running forever.
         let view = self.existing(cursor).await?;
         let wanted = limit.min(view.revivable);
         let mut revived = if dry_run { wanted } else { 0 };
@@ -308,7 +324,7 @@ impl CursorAdministration {
         Ok(CursorRedriven { revived, stayed })
     }
 
-    /// Returns the cursor as it was. Records stay.
+    /// Deletes the cursor, unless `dry_run` is set, and returns its last report. The records stay in the log.
     pub async fn remove_cursor(
         &self,
         cursor: &Permit<Delete, NamedCursor>,

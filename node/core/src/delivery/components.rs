@@ -1,4 +1,6 @@
-//! Builds the components that serve one log, and lists the logs that this node serves.
+//! Builds the leader-side components of one log, and keeps the registry in which requests look them up.
+//!
+//! Followers have the same components, so a component's existence does not imply that this node leads the log.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -67,7 +69,7 @@ impl LogRegistry {
         self.0.lock().get(&group).cloned()
     }
 
-    /// All logs in the order of their groups, or only the log of one group.
+    /// Returns the components of all served logs, ordered by Raft group. `only` restricts the result to one group.
     pub(crate) fn list(&self, only: Option<GroupId>) -> Vec<Arc<LogComponents>> {
         match only {
             Some(group) => self.get(group).into_iter().collect(),

@@ -1,5 +1,5 @@
-//! What all delivery components of a node share: access to logs and to the cluster, the supervisor's work queue, and
-//! the transport for requests between gateways and leaders.
+//! The services that all delivery components of a node share: access to logs and to the cluster, the supervisor's work
+//! queue, and the transport for requests between gateways and leaders.
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,17 +24,18 @@ use crate::peer::link::Failure;
 use crate::router::LocalPartition;
 use crate::rpc::queues::{Request, Response};
 
-/// The one cursor of a queue.
+/// The number that identifies a queue's own, unnamed cursor among the cursors of its log.
 pub(crate) const CURSOR: u32 = 0;
 
-/// A response, and the parts of its frame.
+/// The future response to a request, with the byte buffers (usually record batches) that accompany the response.
 pub(crate) type Served = BoxFuture<'static, (Response, Vec<Bytes>)>;
-type Answer = BoxFuture<'static, Result<(Response, Vec<Bytes>), Failure>>;
+type Sent = BoxFuture<'static, Result<(Response, Vec<Bytes>), Failure>>;
 
-/// What the keeper is asked to do.
+/// A request to the supervisor.
 pub(crate) enum Work {
+    /// Run this future as a task that the supervisor owns.
     Run(BoxFuture<'static, ()>),
-    /// Serve a partition that has no queue, since a gateway has asked for it.
+    /// Start the delivery loops of a plain topic partition, because a request for the partition has arrived.
     Serve(GroupId),
 }
 
@@ -53,7 +54,7 @@ struct Inner {
     session: u64,
     records: RecordFetcher,
     key_budget: KeyBudget,
-    /// Weak, because the handler owns components that hold this context.
+    /// The reference is weak to avoid a cycle: the handler owns components that hold this context.
     handler: Weak<dyn RequestHandler>,
     work: mpsc::UnboundedSender<Work>,
 }
@@ -88,7 +89,7 @@ impl DeliveryContext {
         &self.0.cluster
     }
 
-    /// A random number that distinguishes this run of the node from earlier runs.
+    /// Returns the random number that distinguishes this run of the node's process from earlier runs.
     pub(crate) fn session(&self) -> u64 {
         self.0.session
     }
@@ -101,51 +102,58 @@ impl DeliveryContext {
         &self.0.key_budget
     }
 
-    /// Hands a task to the keeper, which aborts it when the node stops. A panic ends the node: a link that started
-    /// again would repeat the numbers of its publishes, and the leader would take new messages for repeats.
+    /// Runs `work` as a task of the supervisor, which aborts the task when the node stops.
+    ///
+    /// A panic stops the node instead of restarting the task. If a gateway's link to a queue restarted, the link would
+    /// reuse its publish sequence numbers, and the leader would mistake new messages for duplicates.
     pub(crate) fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let _stopping = self.0.work.send(Work::Run(self.tasks.finite(name, work)));
     }
 
-    /// Asks the supervisor to start the loops of a partition that has no queue.
+    /// Asks the supervisor to start the delivery loops of a plain topic partition. Does not wait for the loops to
+    /// start.
     pub(crate) fn start_serving(&self, group: GroupId) {
         let _stopping = self.0.work.send(Work::Serve(group));
     }
 
-    /// Sends a request about the log of `group`, to this node too.
-    pub(crate) fn send_request(&self, to: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Answer {
+    /// Sends a request about the log of `group` to node `to`. A request to this node goes directly to the dispatcher.
+    /// `parts` carries bulk data, such as record batches.
+    pub(crate) fn send_request(&self, to: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Sent {
         if to == self.node_id() {
             let Some(handler) = self.0.handler.upgrade() else {
                 return Box::pin(ready(Ok((Response::NotHere, Vec::new()))));
             };
             return Box::pin(handler.serve_request(to, group, request, parts).map(Ok));
         }
-        let answer = self.peers.queue(to, group, request.encode(), parts);
+        let sent = self.peers.queue(to, group, request.encode(), parts);
         Box::pin(async move {
-            let (head, parts) = answer.await?;
+            let (head, parts) = sent.await?;
             let response = Response::decode(&head).map_err(|error| Failure::Broken(error.to_string()))?;
             Ok((response, parts))
         })
     }
 
-    /// Whether the queue does not exist any more, as far as this node knows.
+    /// Returns whether this node's metadata image lacks the queue, or has another queue in its place.
     pub(crate) fn is_deleted(&self, queue: &Queue) -> bool {
         is_deleted(&self.image.borrow(), queue)
     }
 
-    /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node
-    /// does.
+    /// Returns whether the metadata image shows the queue as deleted before `within` has elapsed. The wait is needed
+    /// because the queue's leader may learn of a deletion before this node does.
     pub(crate) async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
         timeout(within, self.deleted(queue)).await.unwrap_or(false)
     }
 
-    /// Waits until the image shows the queue as deleted. False if the node stops first.
+    /// Waits until the metadata image shows the queue as deleted. Returns `false` if the node stops first.
     pub(crate) async fn deleted(&self, queue: &Queue) -> bool {
         let mut image = self.image.clone();
         image.wait_for(|image| is_deleted(image, queue)).await.is_ok()
     }
 
-    /// After a pause, a replica may take itself for the leader although heartbeats name its successor.
+    /// Returns whether, by local knowledge, the replica is an up-to-date leader with a live quorum.
+    ///
+    /// The Raft role alone is not enough: after a stall, a replica may still consider itself the leader although the
+    /// heartbeats of other nodes already name its successor.
     pub(crate) fn is_leader_of(&self, local: &LocalPartition) -> bool {
         local.raft().knows_end()
             && self.router.leads_on(local)
@@ -157,7 +165,8 @@ impl DeliveryContext {
         Now { wall: self.clock().wall_ms(), steady }
     }
 
-    /// Reads the cursor of a queue as its replica here has it, for operators.
+    /// Applies `read` to a queue's cursor in the local replica, which may be stale. Meant for reports to operators.
+    /// Returns `None` if this node has no replica, or the log has no queue cursor.
     pub(crate) fn read_cursor<R>(&self, group: GroupId, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         let local = self.router.local(group)?;
         local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
@@ -168,7 +177,8 @@ fn is_deleted(image: &Image, queue: &Queue) -> bool {
     if queue.is_partition() {
         return image.topic_by_id(queue.topic).is_none();
     }
-    // A stream may follow a queue in a topic that is older than both.
+    // A topic can outlive its queue and then become a stream. The Raft group stays the same in that case, so the kind
+    // must be compared too.
     let known = image.queue_of_topic(queue.topic);
     known.is_none_or(|known| known.partition_group != queue.partition_group || known.is_stream() != queue.is_stream())
 }

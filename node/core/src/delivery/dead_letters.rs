@@ -1,6 +1,19 @@
-//! Routes each dead letter once, then sends it until its targets have it. The replicated outbox of its cursor records
-//! both steps, and targets ignore numbers that they have seen. A round reads the outbox once and yields commands for
-//! the cursor. Bounded by `ROUND_MAX`.
+//! Sends the dead letters of queues and named cursors to other logs, exactly once.
+//!
+//! A message is *dead* when it is rejected, expires, or exceeds a delivery or length limit. Its *dead letter* is the
+//! copy that a target log receives. Source and target are separate Raft groups, so no single entry can move the
+//! message. Instead, the source's cursor keeps dead messages in a replicated *outbox*, which the leader empties in two
+//! steps:
+//!
+//! 1. The leader routes the message once, and commits the targets with `Command::Resolve`. The dead letter gets a
+//!    sequence number for each target.
+//! 2. The leader sends the dead letters to each target in order, and commits the progress with `Command::Sent`.
+//!
+//! A *round* does a limited amount of both steps (`ROUND_MAX`), and returns the commands for its caller to commit.
+//! `dead_letters/queue.rs` and `dead_letters/named_cursor.rs` supply the routing and the message format.
+//!
+//! After a failover, the new leader resends whatever the outbox still contains, and each target ignores the sequence
+//! numbers that it has seen. Only a queue's targets beyond `DEAD_TARGETS_MAX` bypass the outbox and may get duplicates.
 mod named_cursor;
 mod queue;
 
@@ -19,44 +32,51 @@ use super::served_log::{CURSOR, ServedLog};
 use super::{MISSING_QUEUE_TIMEOUT, PublishOptions};
 use crate::rpc::queues::{DeadLetter, Request, Response};
 
-/// The pauses after failed rounds.
+/// The delays before retrying after consecutive failures to route or send dead letters.
 pub(crate) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(5), Duration::from_millis(200));
-/// Messages that a round routes, and dead letters that it sends to one target.
+/// The maximum number of dead messages that one round routes, and of dead letters that it sends to each target.
 const ROUND_MAX: usize = 256;
-/// Bytes of letters in one go.
+/// The approximate limit on the bytes of dead messages that are read from the log at once.
 const ROUND_BYTES: usize = 4 << 20;
 
+/// The result of one pass over a cursor's dead messages.
 #[derive(Default)]
 pub(crate) struct Round {
+    /// The commands that record the round's progress in the cursor. The caller must commit them.
     pub(crate) commands: Vec<Command>,
     /// Part of the round failed and must be retried.
     pub(crate) failed: bool,
 }
 
-/// A cursor with dead messages, and its way to address and write their letters.
+/// Gives access to a cursor's dead messages, and defines how their dead letters are routed and encoded.
 pub(crate) trait Outbox {
-    /// The cursor's number in its log.
+    /// Returns the number that identifies the source cursor within its log.
     fn number(&self) -> u32;
 
+    /// Applies `read` to the cursor's acknowledgement state. Returns `None` if the cursor does not exist.
     fn set<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R>;
 
-    /// Whether it is worth reading dead messages to find their targets.
+    /// Returns `false` if routing is currently impossible, which saves reading the dead messages from the log.
     fn can_address(&self) -> bool {
         true
     }
 
-    /// A message that a full queue refuses is dead at once, also behind an open transaction.
+    /// Returns which records may be read as dead messages. The default reaches beyond the last stable offset, because a
+    /// message that a full queue rejects is dead immediately, even while an earlier transaction is open.
     fn visible(&self) -> Visibility {
         Visibility::Unaborted
     }
 
-    /// Where the dead message at `offset` goes; `None` if that cannot be decided now.
+    /// Returns the targets of the dead message at `offset`. An empty list means that no dead letter is sent; `None`
+    /// means that routing must be retried later.
     fn targets(&mut self, batch: &Bytes, offset: i64) -> impl Future<Output = Option<Vec<CursorId>>> + Send;
 
-    /// The dead message as the log of `target` gets it; `None` if it cannot be read.
+    /// Encodes the dead message at `offset` as a record batch for the log `target`. Returns `None` if the message
+    /// cannot be decoded or encoded.
     fn dead_letter(&self, batch: &Bytes, offset: i64, target: GroupId) -> Option<(Bytes, PublishOptions)>;
 }
 
+/// Routes new dead messages, and sends the dead letters whose targets are already committed.
 pub(crate) async fn round(log: &ServedLog, mut outbox: impl Outbox + Send + Sync) -> Round {
     let mut round = Round::default();
     round.failed = !outbox.can_address() || resolve(log, &mut outbox, &mut round.commands).await.is_none();
@@ -82,7 +102,8 @@ pub(crate) async fn round(log: &ServedLog, mut outbox: impl Outbox + Send + Sync
     round
 }
 
-/// Decides where dead messages go. `None` if some must wait.
+/// Routes dead messages that have no targets yet, and adds a `Resolve` command for each. Returns `None` if reading or
+/// routing failed and must be retried; the commands added until then remain valid.
 async fn resolve(log: &ServedLog, outbox: &mut (impl Outbox + Send), commands: &mut Vec<Command>) -> Option<()> {
     let offsets = outbox.set(|set| Vec::from_iter(set.unresolved().take(ROUND_MAX))).unwrap_or_default();
     let found = log.context.records().records_among(outbox.visible(), &log.local, &offsets, ROUND_BYTES).await.ok()?;
@@ -96,7 +117,8 @@ async fn resolve(log: &ServedLog, outbox: &mut (impl Outbox + Send), commands: &
     Some(())
 }
 
-/// Sends letters to one target, in order.
+/// Sends dead letters to the leader of `target` in sequence order, and records in `round` how far the target accepted
+/// them.
 async fn send_dead_letters(
     log: &ServedLog,
     outbox: &(impl Outbox + Sync),
@@ -108,6 +130,7 @@ async fn send_dead_letters(
         round.failed = true;
         return;
     };
+    // An unreadable dead letter is marked as sent, because it would otherwise block all later ones.
     if let (true, Some(first)) = (letters.is_empty(), sendings.first()) {
         tracing::warn!(
             queue = log.queue.name,
@@ -119,11 +142,11 @@ async fn send_dead_letters(
     }
 
     let numbers: Vec<u64> = letters.iter().map(|letter| letter.number).collect();
-    let answer = match log.context.router.leader(target.group).node {
+    let response = match log.context.router.leader(target.group).node {
         Some(leader) => log.context.send_request(leader, target.group, Request::Letters(letters), batches).await,
         None => Ok((Response::NotHere, Vec::new())),
     };
-    let arrived = match answer {
+    let arrived = match response {
         Ok((Response::Published(each), _)) => each.iter().take_while(|outcome| outcome.is_ok()).count(),
         _ if planted::is(Bug::DeadLetterOnce) => numbers.len(),
         _ => 0,
@@ -133,15 +156,20 @@ async fn send_dead_letters(
     round.commands.extend(through.map(|through| Command::Sent { target, through }));
 }
 
-/// Whether the target is deleted. A queue's target is a queue; a topic without it may only mean a stale image, so
-/// that must last for `MISSING_QUEUE_TIMEOUT`.
+/// Returns whether a target of dead letters has been deleted.
+///
+/// The target of a queue must itself be a queue. If the metadata image has the target's topic but no queue, the image
+/// may be stale, so the target counts as deleted only after `MISSING_QUEUE_TIMEOUT`.
 fn is_gone(log: &ServedLog, source: u32, target: CursorId) -> bool {
     let image = log.context.image();
+    // A group id at or above `next_group` is newer than this image, rather than deleted.
     let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };
     source == CURSOR && log.is_missing_for(MISSING_QUEUE_TIMEOUT, target, image.queue_of_topic(topic.id).is_none())
 }
 
-/// The letters as they are sent, up to one whose message cannot be read.
+/// Builds the metadata and the record batch of each dead letter, stopping at the first message that cannot be read.
+/// Empty lists mean that the first message is missing or undecodable. `None` means that the read failed or stopped
+/// before that message, and must be retried.
 async fn letters(
     log: &ServedLog,
     outbox: &(impl Outbox + Sync),
@@ -155,7 +183,7 @@ async fn letters(
     let source = CursorId { group: log.local.group(), queue: outbox.number() };
     let mut letters = Vec::new();
     let mut batches = Vec::new();
-    // A later letter is not sent before an earlier one.
+    // Stop at the first gap, because the target must receive dead letters in sequence order.
     for sending in sendings.iter().take_while(|sending| sending.offset < found.upto) {
         let letter =
             found.batches.get(&sending.offset).and_then(|(_, batch)| outbox.dead_letter(batch, sending.offset, target));

@@ -1,5 +1,12 @@
-//! Hands the requests that arrive from gateways and leaders to their link, loop or log.
-//! Invariant: a request whose order matters is queued before the call returns, on both sides.
+//! Routes the delivery requests that arrive at this node, including those that the node sends to itself.
+//!
+//! Requests from a queue's leader go to this node's `QueueGateway`. Requests from a gateway go to the components of the
+//! addressed log: queue operations to the queue's leader loop, and calls about streams and named cursors through
+//! `dispatch/stream_calls.rs`. A node that does not lead the log, as after a failover, responds with `NotHere` or
+//! `Retry`, and the sender tries again at the current leader.
+//!
+//! Invariant: a request whose order matters is queued before `send_request` or `serve_request` returns. The order
+//! therefore does not depend on when the returned futures are polled.
 mod stream_calls;
 
 use std::collections::BTreeMap;
@@ -22,7 +29,7 @@ use super::{PEEK_MAX, QueueGateway};
 use crate::rpc::queues::{Request, Response, Unpublished};
 use crate::rpc::streams::{Call, Outcome};
 
-/// Bytes of batches per peek, unless one message is larger.
+/// The maximum size of the batches in a peek response. A single larger message is still returned.
 const PEEK_BYTES: usize = 1 << 20;
 
 /// Routes the requests that arrive at this node.
@@ -37,7 +44,10 @@ impl Dispatcher {
         Self { context, queues, registry }
     }
 
-    /// A partition without a queue gets its loop on demand, and takes nothing that is meant for a queue.
+    /// Returns the components that can serve `request`, or `None` if this node has none.
+    ///
+    /// A plain topic partition never accepts requests that need a queue. Any other request starts the partition's loops
+    /// on demand, so that the sender's retry finds the components.
     fn components_for(&self, group: GroupId, request: &Request) -> Option<Arc<LogComponents>> {
         let needs_queue = match request {
             Request::Stream(_) | Request::Append(_) | Request::Load => false,
@@ -72,6 +82,7 @@ impl RequestHandler for Dispatcher {
     }
 }
 
+/// Serves a request that is addressed to the leader of a log.
 fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, parts: Vec<Bytes>) -> Served {
     let log = components.log.clone();
     match request {
@@ -91,6 +102,7 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
             let response = stats.map_or(Response::NotHere, |stats| Response::Counted(stats.counts));
             bare(async move { confirmed(&log, response).await })
         }
+        // The remaining requests need a queue's cursor, which a stream does not have.
         _ if log.queue.is_stream() => bare(ready(Response::NotHere)),
 
         Request::SyncConsumers { attachment, all, consumers, gone } => {
@@ -108,6 +120,7 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
         }
         Request::Purge => bare(log.queue_loop.ask(Command::Purge)),
         Request::Count => {
+            // A non-passive queue declaration adds one part to the request, to signal that the queue is still in use.
             let command = if parts.is_empty() { Command::Count } else { Command::Renew };
             let response = log.queue_loop.ask(command);
             bare(async move { confirmed(&log, response.await).await })
@@ -126,7 +139,8 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
 }
 
 async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<Bytes>) {
-    // Searches and fetches by offset consume nothing: the console and the gateways' own lookups use them.
+    // Searches and fetches by offset do not count as consumption, because they serve the console and the gateways' own
+    // lookups.
     let is_read = !matches!(call, Call::Search(..) | Call::Fetch(_));
     match stream_calls::serve_call(components, call).await {
         Ok((outcome, parts)) => {
@@ -142,7 +156,8 @@ async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<
     }
 }
 
-/// Adds the message's batch to the response to a get.
+/// Attaches the message's record batch to the response to a get (AMQP `basic.get`). Responds with `NotHere` if the
+/// record cannot be read.
 async fn with_record(log: &ServedLog, response: Response) -> (Response, Vec<Bytes>) {
     let Response::Got(Some((item, _))) = &response else { return (response, Vec::new()) };
     match log.context.records().records(&log.local, &[item.offset], 0).await {
@@ -161,7 +176,8 @@ async fn with_record(log: &ServedLog, response: Response) -> (Response, Vec<Byte
     }
 }
 
-/// Adds the batches to a peek's response, and drops messages that the log does not have.
+/// Attaches the record batches to a peek response, each batch once. Omits the messages whose records are missing from
+/// the log or do not fit into `PEEK_BYTES`.
 async fn with_records(log: &ServedLog, response: Response) -> (Response, Vec<Bytes>) {
     let Response::Peeked(mut peeked) = response else { return (response, Vec::new()) };
     let offsets: Vec<i64> = peeked.iter().map(|peeked| peeked.offset).collect();
@@ -169,10 +185,10 @@ async fn with_records(log: &ServedLog, response: Response) -> (Response, Vec<Byt
         return (Response::NotHere, Vec::new());
     };
     let mut parts = Vec::new();
-    let mut places = BTreeMap::new();
+    let mut part_indexes = BTreeMap::new();
     peeked.retain_mut(|peeked| {
         let Some((base, batch)) = found.batches.get(&peeked.offset) else { return false };
-        peeked.part = *places.entry(*base).or_insert_with(|| {
+        peeked.part = *part_indexes.entry(*base).or_insert_with(|| {
             parts.push(batch.clone());
             parts.len() as u32 - 1
         });
@@ -181,17 +197,19 @@ async fn with_records(log: &ServedLog, response: Response) -> (Response, Vec<Byt
     (Response::Peeked(peeked), parts)
 }
 
-/// A deposed leader lacks its successor's messages and consumers, so it must not call a queue empty or unused.
+/// Replaces an empty get or a count with `NotHere` unless a majority confirms this leader. A deposed leader lacks its
+/// successor's messages and consumers, so it must not report a queue as empty or unused.
 async fn confirmed(log: &ServedLog, response: Response) -> Response {
     let may_be_stale = matches!(response, Response::Got(None) | Response::Counted(_));
     if may_be_stale && !log.is_confirmed().await { Response::NotHere } else { response }
 }
 
+/// Wraps a response that has no accompanying byte buffers.
 fn bare(response: impl Future<Output = Response> + Send + 'static) -> Served {
     Box::pin(async move { (response.await, Vec::new()) })
 }
 
-/// The response of a node that has no replica of the queue.
+/// Builds the response to `request` for a node that does not serve the addressed log.
 fn not_here(request: &Request) -> Response {
     match request {
         Request::Publish(options) => Response::Published(vec![Err(Unpublished::NotHere); options.len()]),

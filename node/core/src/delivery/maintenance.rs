@@ -1,6 +1,15 @@
-//! What the leader of a log does unasked: gives a stream its limits, trims it by age, closes unused cursors, advances
-//! cursors past filtered records and transactions' markers, retires spent messages, and announces push consumers to the
-//! nodes of their subscribers. A log that needs none of this costs nothing.
+//! The background work of a log's leader, which no client request triggers.
+//!
+//! One loop per log works in *rounds*. A round copies a stream's limits from the metadata image into the log, maintains
+//! the readers, retires messages that have reached their delivery limit, deletes unused cursors, and trims the stream
+//! by age. The round then reads ahead to advance cursors past transaction markers and records that their filters
+//! exclude. If a log needs none of this work, the loop sleeps without a timer.
+//!
+//! Before each round, the loop publishes the log's *offers*. An offer announces a JetStream push consumer to the nodes
+//! that have subscribers for its delivery subject.
+//!
+//! When the loop finds that this node has lost leadership, it withdraws the offers and drops the readers' in-memory
+//! state. The new leader starts a round as soon as it opens the log.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,17 +30,21 @@ use super::share_group::leader::ShareGroupLeader;
 use super::stream::leader::StreamLeader;
 use crate::rpc::subjects::Interest;
 
-/// The least time between two rounds, unless a cursor comes or goes; and the most that a round filters.
-const REST: Duration = Duration::from_millis(250);
-/// The least time between two rounds if a cursor expires sooner than that. A new push consumer begins within it.
-const EXPIRY_REST: Duration = Duration::from_millis(100);
-/// The most time between two rounds, since the wall clock may be set.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The minimum interval between maintenance rounds, unless the loop is woken, as when a cursor is created or deleted.
+/// Also the longest time that one round spends applying filters.
+const INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// The minimum interval between rounds when a cursor expires sooner than `INTERVAL_MIN`. The interval leaves a
+/// new push consumer enough time to start.
+const EXPIRY_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The maximum interval between rounds of a log that needs maintenance. Deadlines use the wall clock, which may jump
+/// while the loop sleeps.
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// The cursors and readers that push to a subject, of the logs that are led here; by their log and their part.
+/// The JetStream push consumers of the logs that this node leads. Each log's consumers are split into numbered subsets
+/// that are replaced separately; the key is the log's Raft group and the number of the subset.
 pub type Offers = BTreeMap<(GroupId, u8), Arc<BTreeSet<Interest>>>;
 
-/// One part of a log's offers, until this is dropped.
+/// One published subset of a log's push consumers. Dropping this guard withdraws the subset from `Offers`.
 struct Offered<'a> {
     all: &'a watch::Sender<Offers>,
     part: (GroupId, u8),
@@ -47,7 +60,7 @@ impl Offered<'_> {
         self.all.send_modify(|all| {
             if !self.own.is_empty() {
                 all.insert(self.part, self.own.clone());
-            // The loop that follows this one may have begun already.
+            // Remove only this guard's own set: a restarted loop may already have published under the same key.
             } else if all.get(&self.part).is_some_and(|known| Arc::ptr_eq(known, &before)) {
                 all.remove(&self.part);
             }
@@ -81,14 +94,16 @@ impl Maintenance {
         Self { log, stream, consumers, readers, share_groups }
     }
 
-    /// Wakes the loop if the log has work that no command announces.
+    /// Wakes the maintenance loop for work that no stream command signals: changed limits in the metadata image, an
+    /// outstanding upgrade or deletion, or transaction markers to skip. The supervisor calls this on every scan.
     pub(crate) fn wake_if_needed(&self) {
         if self.log.is_open() && (self.newer_rules().is_some() || self.log.needs_entry() || self.may_lag_by_markers()) {
             self.log.needs_maintenance.notify_one();
         }
     }
 
-    /// Never returns. The leader wakes this loop when it opens, and so does a change of rules or cursors.
+    /// Runs maintenance rounds while this node leads the log, and never returns. The loop is woken when the leader
+    /// opens the log, and when settings or cursors change.
     pub(crate) async fn run(&self, all_offers: &watch::Sender<Offers>) {
         let mut offered: BTreeMap<u8, Offered<'_>> = BTreeMap::new();
         let mut news = self.log.local.news();
@@ -105,16 +120,17 @@ impl Maintenance {
             }
             let round = if is_leading { Box::pin(self.round()).await } else { Ok(None) };
             let until_expiry = self.consumers.take_until_expiry();
-            let rest = until_expiry.map_or(REST, |left| left.clamp(EXPIRY_REST, REST));
+            let rest = until_expiry.map_or(INTERVAL_MIN, |left| left.clamp(EXPIRY_INTERVAL_MIN, INTERVAL_MIN));
 
             let due = async {
                 match round {
                     Ok(None) => std::future::pending().await,
                     Ok(Some(pause)) => {
+                        // A change of the log starts the next round early, but only after the minimum interval.
                         tokio::time::sleep(rest).await;
                         drop(timeout(pause.saturating_sub(rest), news.changed()).await);
                     }
-                    Err(_) => tokio::time::sleep(REST).await,
+                    Err(_) => tokio::time::sleep(INTERVAL_MIN).await,
                 }
             };
             tokio::select! {
@@ -125,7 +141,8 @@ impl Maintenance {
         }
     }
 
-    /// Returns when the next round is due if the log stays as it is; `None` if the log needs no maintenance.
+    /// Runs one maintenance round. Returns the delay until the next round is due if the log does not change, or `None`
+    /// if the log needs no further maintenance.
     async fn round(&self) -> Result<Option<Duration>> {
         self.commit_rules().await?;
         self.log.commit_upkeep().await?;
@@ -138,29 +155,31 @@ impl Maintenance {
         }
 
         self.share_groups.await_recall().await?;
-        // A log that refuses this must still be trimmed.
-        let until_exhausted = self.consumers.retire_exhausted().await.unwrap_or(REST);
+        // An error does not end the round, because a log that rejects this command must still be trimmed.
+        let until_exhausted = self.consumers.retire_exhausted().await.unwrap_or(INTERVAL_MIN);
         let until_resumed = self.consumers.announce_resumed()?;
         let mut pause = self.consumers.expire(self.log.wall_ms()).await?.min(millis(self.stream.trim_by_age().await?));
 
-        // One passing message tells a cursor's lag. Only a stream that waits for all cursors needs more.
+        // Finding the first matching message is enough to know a cursor's lag. Interest retention deletes a message
+        // only when no cursor needs it, so there the filters must examine the whole log.
         let wanted = if limits.retention == RetentionPolicy::Interest { u64::MAX } else { 0 };
-        let until = Instant::now() + REST;
+        let until = Instant::now() + INTERVAL_MIN;
         let filters = self.consumers.filters();
         cursors.sort_by_cached_key(|which| filters.position(*which));
         for which in cursors {
             let filtered = filters.apply_filter(which, wanted, until).await;
             if filtered.is_err() || filters.skip_markers(which).await.is_err() {
-                pause = REST;
+                pause = INTERVAL_MIN;
             }
         }
         if limits.retention == RetentionPolicy::Interest {
             filters.trim_behind_filters().await?;
         }
-        Ok(Some(pause.min(until_exhausted).min(until_resumed).min(of_readers.unwrap_or(PAUSE_MAX))))
+        Ok(Some(pause.min(until_exhausted).min(until_resumed).min(of_readers.unwrap_or(INTERVAL_MAX))))
     }
 
-    /// The named cursors have the last part, so a reader that has become one is withdrawn before it is offered again.
+    /// Returns this log's push consumers, by subset number. Named cursors form the last subset, so a reader that has
+    /// been converted to a named cursor is withdrawn before it is announced again.
     fn offers(&self) -> BTreeMap<u8, Arc<BTreeSet<Interest>>> {
         let pushing = self.log.machine(|machine| {
             let pushing = machine.stream().cursors().filter_map(|(which, cursor)| {
@@ -180,22 +199,24 @@ impl Maintenance {
         parts
     }
 
-    /// Whether cursors must be advanced past markers and aborted records. Those would stay as lag behind the last
-    /// message that a consumer takes, and later count as lost.
+    /// Returns whether cursors may have to be advanced past transaction markers and aborted records. Such offsets after
+    /// the last delivered message would otherwise be reported as lag, and later as lost messages.
     fn may_lag_by_markers(&self) -> bool {
         self.log.machine(|machine| machine.has_transactions() && machine.stream().cursor_count() > 0) == Ok(true)
     }
 
-    /// The rules that the image has for the stream, if they are newer than the log's.
+    /// Returns the command that updates the stream's limits, if the metadata image has a newer version than the log.
     fn newer_rules(&self) -> Option<Command> {
         let limits = self.log.context.image.borrow().subject_stream(&self.log.queue)?.limits;
         let version = self.log.machine(|machine| machine.stream().limits().version).ok()?;
         (version < limits.version).then_some(Command::Keep(Named(limits)))
     }
 
+    /// Commits the stream's limits from the metadata image to the log, unless the log already has them.
     pub(crate) async fn commit_rules(&self) -> Result<()> {
         let Some(command) = self.newer_rules() else { return Ok(()) };
-        // New rules may make the readers named cursors, which begin at the committed positions.
+        // The new limits may convert readers into named cursors, which start at the readers' committed positions. Those
+        // positions must therefore be up to date first.
         self.readers.commit_positions().await?;
         self.log.proposals.run(command).await.map(drop)
     }

@@ -1,4 +1,14 @@
-//! Reports on queues and named cursors.
+//! Read-only reports on queues and named cursors, for the admin API, the console and metrics.
+//!
+//! No single node knows everything: a log's leader has the current cursors, and gateways know the connected consumers.
+//! The reporting node therefore sends a request to one leader or to all nodes, and merges the responses. Methods whose
+//! names end in `_here` produce this node's contribution.
+//!
+//! `queue_stats.rs` counts the messages of queues, and `queue_view.rs` lists them. `named_cursors.rs` and `peek.rs` do
+//! the same for named cursors. `active_consumers.rs` counts consumers, and `limits.rs` finds the queues and cursors
+//! that have reached a limit.
+//!
+//! While a log has no leader with a quorum, as during a failover, its statistics are omitted or reported as unknown.
 pub(crate) mod active_consumers;
 mod limits;
 pub(crate) mod named_cursors;
@@ -18,7 +28,7 @@ use super::components::LogRegistry;
 use super::consumer::gateway::ConsumerGateway;
 use super::context::DeliveryContext;
 
-/// Gathers reports from the leaders of logs, and answers for the logs that this node leads.
+/// Gathers reports on queues and cursors from the cluster, and serves other nodes' requests for such reports.
 #[derive(Clone)]
 pub struct DeliveryReports {
     context: DeliveryContext,
@@ -33,7 +43,8 @@ impl DeliveryReports {
         Self { context, registry, consumers, times: Arc::default(), blocked: Arc::default() }
     }
 
-    /// Reads the cursor of a queue as its replica here has it, for operators.
+    /// Applies `read` to a queue's cursor in the local replica, which may be stale. Returns `None` if this node has no
+    /// replica, or the log has no queue cursor.
     pub fn read_cursor<R>(&self, group: GroupId, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         self.context.read_cursor(group, read)
     }

@@ -1,4 +1,14 @@
-//! The handle of a log's loops on its leader: the state and the operations that all components share.
+//! The state and the operations that all leader-side components of one log share.
+//!
+//! A *served log* is a local replica for which the supervisor runs delivery loops. Components read the replica's state
+//! machine through `ServedLog`, and change the state by queuing commands for the proposer or the queue's leader loop.
+//! `served_log/named_cursors.rs` adds the common operations on named cursors, and `served_log/upgrade.rs` upgrades the
+//! log to storage level 5.
+//!
+//! A served log exists on followers too, and survives leader changes. The log is *open* while this node leads it and is
+//! ready for requests. A deposed leader may not know of its successor yet, so a majority must confirm the leader before
+//! it responds that there is nothing to take or to trim. The confirmation writes nothing, which lets the Raft group of
+//! a log that is only polled go to sleep. `CallError::Retry` makes the gateway retry at the current leader.
 mod named_cursors;
 mod upgrade;
 
@@ -27,18 +37,21 @@ use super::records::Visibility;
 use crate::router::LocalPartition;
 use crate::rpc::streams::{CallError, Outcome, ReadWatermark};
 
-/// How long a wait lasts at the leader: a link gives up on a peer that answers nothing for 5 s.
+/// The longest time for which the leader holds a long poll before responding. Must stay below the 5 s after which a
+/// connection between nodes gives up on a silent peer.
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A replica on this node whose log is served as a queue, as a stream, or to named cursors.
 pub(crate) struct ServedLog {
     pub(crate) context: DeliveryContext,
+    /// The definition of the queue or stream. A plain topic partition has a placeholder from `Queue::of_partition`.
     pub(crate) queue: Arc<Queue>,
     rules: watch::Sender<Arc<Arguments>>,
     pub(crate) local: Arc<LocalPartition>,
-    /// This node leads and the cursor is open, so messages may be appended.
+    /// Set while this node leads the log and has finished preparing it for appends and other requests.
     pub(crate) open: AtomicBool,
-    /// Sources and targets of dead letters that are missing from the image, and since when.
+    /// The sources and targets of dead letters that are missing from the metadata image, each with the time at which it
+    /// was first found missing.
     missing: Mutex<BTreeMap<CursorId, Instant>>,
     pub(crate) full_windows: FullWindows,
     pub(crate) queue_loop: QueueHandle,
@@ -47,12 +60,12 @@ pub(crate) struct ServedLog {
     pub(crate) has_dead_letters: Notify,
     /// Notified when the log's need for maintenance may have changed.
     pub(crate) needs_maintenance: Notify,
-    /// The records that readers and named cursors have got since the last sample.
+    /// The number of records delivered by stream reads, readers and named cursors since `take_records_read` last ran.
     pub(crate) records_read: AtomicU64,
 }
 
 impl ServedLog {
-    /// Returns the handle, and the receiver for the leader loop.
+    /// Returns the served log, and the receiver from which the queue's leader loop takes its commands.
     pub(crate) fn new(
         context: DeliveryContext,
         queue: Arc<Queue>,
@@ -77,19 +90,20 @@ impl ServedLog {
         (Arc::new(log), taken)
     }
 
-    /// The loops have ended: their callers ask again.
+    /// Closes the log after the supervisor has aborted its loops, and wakes the waiting requests so that they are
+    /// retried.
     pub(crate) fn end(&self) {
         self.open.store(false, Ordering::Release);
         self.proposals.close();
         self.local.pulse();
     }
 
-    /// The effective arguments of a queue: its own merged with its policy's.
+    /// Returns the queue's effective arguments: the declared arguments merged with those of its policy.
     pub(crate) fn rules(&self) -> Arc<Arguments> {
         self.rules.borrow().clone()
     }
 
-    /// Replaces the rules, and wakes the loop if they differ.
+    /// Replaces the queue's effective arguments, and wakes the queue's leader loop if they have changed.
     pub(crate) fn set_rules(&self, rules: Arguments) {
         self.rules.send_if_modified(|known| {
             let differ = **known != rules;
@@ -104,7 +118,8 @@ impl ServedLog {
         self.rules.subscribe()
     }
 
-    /// Records whether `target` is missing. Returns whether it was missing at every check for `long`.
+    /// Records whether `target`, a source or target of dead letters, is missing from the metadata image. Returns `true`
+    /// once every check over a period of `long` has found it missing.
     pub(crate) fn is_missing_for(&self, long: Duration, target: CursorId, is_missing: bool) -> bool {
         let mut missing = self.missing.lock();
         if !is_missing {
@@ -112,51 +127,59 @@ impl ServedLog {
             return false;
         }
         let is_over = missing.entry(target).or_insert_with(Instant::now).elapsed() >= long;
-        // The caller forgets the target; if that fails, the wait starts again.
+        // The caller will propose to remove the target from the cursor. If that proposal fails, the wait starts again.
         if is_over {
             missing.remove(&target);
         }
         is_over
     }
 
-    /// Whether messages may be appended.
+    /// Returns whether this node leads the log and is ready for appends and other requests. Uses only local state.
     pub(crate) fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire) && self.local.role().leads
     }
 
-    /// Whether a majority confirms that this node still leads. Writes nothing, and wakes no sleeping group.
+    /// Returns whether a majority confirms that this node still leads the log. The check writes no entry, and does not
+    /// wake a sleeping Raft group.
     pub(crate) async fn is_confirmed(&self) -> bool {
         self.local.raft().linearize().await.is_ok()
     }
 
+    /// Applies `read` to the queue's own cursor. Returns `None` if the replica has no such cursor.
     pub(crate) fn cursor<R>(&self, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
         self.local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
     }
 
-    /// Reads the cursor together with the last stable offset.
+    /// Applies `read` to a consistent view of the queue's cursor and the last stable offset. Returns `None` if the
+    /// replica has no queue cursor.
     pub(crate) fn stable_cursor<R>(&self, read: impl FnOnce(&AckSet, i64) -> R) -> Option<R> {
         self.local.raft().partition(|machine| Some(read(machine.cursor(CURSOR)?, machine.last_stable_offset())))?
     }
 
+    /// Applies `read` to the local state machine, without checking that this node leads the log.
     pub(crate) fn machine<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
         self.local.raft().partition(read).ok_or(CallError::Retry)
     }
 
-    /// A deposed leader may be behind, so what it knows must not end a client's work.
+    /// Fails with `Retry` unless a majority confirms that this node still leads the log. Call this before giving a
+    /// client a final response from local state, because the state of a deposed leader may be stale.
     pub(crate) async fn confirm(&self) -> Result<()> {
         if self.is_confirmed().await { Ok(()) } else { Err(CallError::Retry) }
     }
 
-    /// For a call that may find nothing to do: no commit then shows that this node still leads.
+    /// Confirms leadership for a request that may find nothing to do, such as a take without messages. Such a request
+    /// commits no entry that would prove that this node still leads the log.
     pub(crate) async fn confirm_idle(&self) -> Result<()> {
         if planted::is(Bug::IdleUnconfirmed) { Ok(()) } else { self.confirm().await }
     }
 
+    /// Performs a linearizable read: confirms leadership, then applies `read` to the state machine.
     pub(crate) async fn confirmed<R>(&self, read: impl FnOnce(&PartitionMachine) -> R) -> Result<R> {
         self.confirm().await?;
         self.machine(read)
     }
 
+    /// Commits `command` through the proposer, and converts the state machine's reply into a response for the gateway.
     pub(crate) async fn change(&self, command: Command) -> Result<Outcome> {
         match self.proposals.run(command).await? {
             Reply::Changed(count) => Ok(Outcome::Changed(count)),
@@ -165,12 +188,13 @@ impl ServedLog {
         }
     }
 
-    /// Once true it stays so, which is why no majority has to confirm it.
+    /// Returns whether the whole stream has expired. Expiry is permanent, so even a deposed leader may report it.
     pub(crate) fn has_expired(&self) -> bool {
         self.machine(|machine| machine.stream().has_expired()) == Ok(true)
     }
 
-    /// Reads this log's records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    /// Reads the records at the ascending offsets `wanted`. Stops after about `bytes_max` bytes, but not before the
+    /// first batch.
     pub(crate) async fn entries(&self, wanted: &[i64], bytes_max: usize) -> Result<Fetched> {
         self.context.records().entries(&self.local, wanted, bytes_max).await
     }
@@ -180,16 +204,19 @@ impl ServedLog {
     }
 }
 
-/// The log as a cursor sees it. Only a share group may read beyond the last stable offset.
+/// Returns the range of the log that `cursor` may read. The range ends at the last stable offset, except for a share
+/// group that reads uncommitted records.
 pub(crate) fn extent_of(cursor: &Cursor, machine: &PartitionMachine) -> Extent {
     if Visibility::of(cursor) == Visibility::Committed { machine.stable_extent() } else { machine.extent() }
 }
 
+/// Returns how far the log has advanced, so that a gateway can later wait for changes beyond this point.
 pub(crate) fn seen(machine: &PartitionMachine) -> ReadWatermark {
     ReadWatermark { next: machine.last_stable_offset(), applied: machine.applied().0 }
 }
 
-/// Proposes one entry, to a sleeping group too, and returns the machine's reply.
+/// Proposes one entry, and returns the state machine's reply once the entry is applied. Wakes the Raft group first if
+/// it is sleeping.
 pub(crate) async fn commit(
     raft: &raft::Group,
     payload: Payload,

@@ -1,6 +1,14 @@
-//! Runs the loops of each replica here that has a queue or a stream, named cursors, or a gateway that asks for it, and
-//! cleans up after deleted queues. Owns all tasks of this room. A change of one queue or replica is handled at once; a
-//! periodic scan measures rates and restarts failed loops.
+//! Starts and stops the delivery loops of this node's replicas, and owns all tasks of the delivery module.
+//!
+//! A partition that only plain Kafka clients use needs no such loops. A replica is *served* if it belongs to a queue or
+//! a stream, has named cursors, or has received a gateway's request. For each served replica, the supervisor creates a
+//! `ServedLog` (`served_log.rs`), builds and registers the components (`components.rs`), and runs their loops in one
+//! task. The supervisor also cleans up after deleted queues.
+//!
+//! A change to one queue or replica is handled immediately. A periodic scan of all replicas catches the remaining
+//! changes, samples message rates, and restarts failed loops.
+//!
+//! The loops run on followers too, and react to leader changes themselves, so a failover restarts no task.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,18 +33,20 @@ use super::{CURSOR, MISSING_QUEUE_TIMEOUT, Offers, QueueGateway, ServedLog, Stre
 use crate::router::LocalPartition;
 
 /// The shortest interval of the periodic scan.
-const SCAN: Duration = Duration::from_secs(2);
-/// A scan of thousands of queues is slow, so the next one waits `*_REST` times as long as it took, up to `*_MAX`.
-/// `GATHER_*` applies after a change that may concern all queues, `SCAN_*` otherwise.
-const GATHER_REST: u32 = 20;
-const GATHER_MAX: Duration = Duration::from_millis(500);
-const SCAN_REST: u32 = 500;
-const SCAN_MAX: Duration = Duration::from_secs(10);
-/// Each replica that indexes holds a few MiB of its log, and waits for the disk in between.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// After a change that may affect all queues, the next scan starts early. Scanning thousands of queues is slow, so the
+/// delay between scans is still this multiple of the last scan's duration, up to `RESCAN_DELAY_MAX`.
+const RESCAN_DELAY_FACTOR: u32 = 20;
+const RESCAN_DELAY_MAX: Duration = Duration::from_millis(500);
+/// The interval of the periodic scan as a multiple of the last scan's duration, up to `SCAN_INTERVAL_MAX`.
+const SCAN_INTERVAL_FACTOR: u32 = 500;
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The maximum number of replicas that build their subject index concurrently. Each holds a few MiB of its log in
+/// memory, and spends part of its time waiting for the disk.
 const INDEXING_MAX: usize = 2;
 
-/// Drops the links when the supervisor ends. Links and their gateway refer to each other, which would keep the store
-/// open.
+/// Drops the gateway's links to queue leaders when the supervisor ends. The links and the `QueueGateway` form a
+/// reference cycle, which would otherwise keep the node's storage open.
 struct Links(QueueGateway);
 
 impl Drop for Links {
@@ -49,12 +59,15 @@ impl Drop for Links {
 pub(crate) struct Supervisor {
     topology: Arc<dyn Topology>,
     tasks: JoinSet<()>,
+    /// The components and the task of each served log, whether this node leads or follows the log.
     leaders: BTreeMap<GroupId, (Arc<LogComponents>, AbortHandle)>,
-    /// Open cursors of topics that have no queue, and since when.
+    /// The logs that have a queue cursor but no queue in the metadata image, each with the time at which this was first
+    /// noticed.
     orphaned: BTreeMap<GroupId, Instant>,
-    /// The partitions that gateways have asked for, as long as their replica is here.
+    /// The plain topic partitions that are served on demand. A partition stays in the set while this node has its
+    /// replica.
     asked: BTreeSet<GroupId>,
-    /// The replicas that work on their index of subjects at a time.
+    /// Limits the number of replicas that build their subject index concurrently.
     indexing: Arc<Semaphore>,
     /// Declared after `tasks`, so that the tasks are aborted before the links are dropped.
     links: Links,
@@ -90,21 +103,21 @@ impl Supervisor {
         }
     }
 
-    /// Runs until the node stops.
-    pub(crate) async fn run(mut self, begun: &mut mpsc::UnboundedReceiver<Work>) {
+    /// Spawns submitted tasks, and keeps the served logs in step with metadata and replicas, until the node stops.
+    pub(crate) async fn run(mut self, submitted: &mut mpsc::UnboundedReceiver<Work>) {
         let mut image = self.context.image_watch();
         let mut locals = self.context.router.changes();
         let mut version = image.borrow_and_update().version;
         let mut scan_at = Instant::now();
-        let mut rested_at = Instant::now();
+        let mut earliest_scan = Instant::now();
         loop {
             tokio::select! {
                 biased;
-                Some(work) = begun.recv() => match work {
+                Some(work) = submitted.recv() => match work {
                     Work::Run(work) => drop(self.tasks.spawn(work)),
                     Work::Serve(group) => {
                         self.asked.insert(group);
-                        self.match_queue(group);
+                        self.reconcile(group);
                     }
                 },
                 Some(_ended) = self.tasks.join_next() => {}
@@ -114,33 +127,34 @@ impl Supervisor {
                     }
                     let new = image.borrow_and_update().clone();
                     match new.changed_since(version) {
-                        Some(changed) => changed.into_keys().for_each(|group| self.match_queue(group)),
-                        None => scan_at = scan_at.min(rested_at),
+                        Some(changed) => changed.into_keys().for_each(|group| self.reconcile(group)),
+                        None => scan_at = scan_at.min(earliest_scan),
                     }
                     version = new.version;
                 }
                 changed = locals.recv() => match changed {
-                    Ok(group) => self.match_queue(group),
-                    Err(_lagged) => scan_at = scan_at.min(rested_at),
+                    Ok(group) => self.reconcile(group),
+                    Err(_lagged) => scan_at = scan_at.min(earliest_scan),
                 },
                 () = tokio::time::sleep_until(scan_at) => {
                     let began = Instant::now();
-                    self.match_queues();
+                    self.reconcile_all();
                     let now = Instant::now();
                     let took = began.elapsed();
-                    rested_at = now + (took * GATHER_REST).min(GATHER_MAX);
-                    scan_at = now + (took * SCAN_REST).clamp(SCAN, SCAN_MAX);
+                    earliest_scan = now + (took * RESCAN_DELAY_FACTOR).min(RESCAN_DELAY_MAX);
+                    scan_at = now + (took * SCAN_INTERVAL_FACTOR).clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL_MAX);
                 }
             }
         }
     }
 
-    /// Looks at every replica, leader's loop and link of this node.
-    fn match_queues(&mut self) {
+    /// Reconciles every Raft group for which this node has a replica, running loops or a gateway link. Also samples
+    /// message rates, and wakes the dead-letter loops that have work, which a new leader relies on.
+    fn reconcile_all(&mut self) {
         let mut groups: BTreeSet<GroupId> = self.context.router.locals().iter().map(|local| local.group()).collect();
         groups.extend(self.leaders.keys().chain(&self.asked));
         groups.extend(self.links.0.linked_groups());
-        groups.into_iter().for_each(|group| self.match_queue(group));
+        groups.into_iter().for_each(|group| self.reconcile(group));
         for (components, _) in self.leaders.values() {
             components.log.sample_rates();
             if !components.log.dead_letter_cursors().is_empty() {
@@ -149,7 +163,8 @@ impl Supervisor {
         }
     }
 
-    /// The queue that a replica is served as, if it is served.
+    /// Returns the definition of the replica's queue or stream, or a placeholder for a plain partition that needs
+    /// delivery loops. Returns `None` if the replica need not be served.
     fn served_as(&self, local: &LocalPartition) -> Option<Arc<Queue>> {
         let image = self.context.image();
         let placement = local.placement();
@@ -161,8 +176,9 @@ impl Supervisor {
         Queue::of_partition(topic, placement.index).map(Arc::new)
     }
 
-    /// Runs the loops for `group` exactly if it has a replica on this node that is served.
-    fn match_queue(&mut self, group: GroupId) {
+    /// Starts, updates, restarts or stops the loops of `group`, so that they run exactly while this node has a replica
+    /// that must be served.
+    fn reconcile(&mut self, group: GroupId) {
         self.links.0.end_links(group);
         let Some(local) = self.context.router.local(group).filter(|local| local.shard().is_none()) else {
             self.orphaned.remove(&group);
@@ -177,7 +193,7 @@ impl Supervisor {
         }
         let Some(queue) = queue else { return self.end_leader(group) };
 
-        // A stream has none of the rules by which a queue's messages expire, overflow or die.
+        // The queue arguments for message TTL, overflow and dead-lettering do not apply to a stream.
         let rules = if queue.is_stream() { Arguments::default() } else { self.topology.arguments(&queue) };
         if let Some((components, task)) = self.leaders.get(&group)
             && components.log.queue == queue
@@ -195,7 +211,7 @@ impl Supervisor {
     fn start_leader(&mut self, group: GroupId, queue: Arc<Queue>, rules: Arguments, local: Arc<LocalPartition>) {
         let (log, commands) = ServedLog::new(self.context.clone(), queue, rules, local);
         let components = Arc::new(LogComponents::new(log.clone(), self.streams.clone(), self.advisories.clone()));
-        // The next scan finds a loop that has panicked, and replaces it.
+        // If a loop panics, the whole task ends. The next scan notices the finished task and starts a new one.
         let leader = Leader::new(self.links.0.clone(), self.topology.clone(), log, components.clone()).run(commands);
 
         let running = components.clone();
@@ -232,14 +248,15 @@ impl Supervisor {
         }
     }
 
-    /// Closes the cursor of a topic that outlives its queue; an open cursor would keep records from being deleted.
+    /// Closes the queue cursor of a topic whose queue has been deleted, because an open cursor would block retention.
+    /// Only the leader does so, and only after `MISSING_QUEUE_TIMEOUT`. A later scan retries a failed proposal.
     fn close_cursor(&mut self, local: &Arc<LocalPartition>) {
         let open = local.raft().partition(|machine| machine.cursor(CURSOR).is_some()) == Some(true);
         if !open || !local.raft().knows_end() {
             self.orphaned.remove(&local.group());
             return;
         }
-        // An image that is older than the queue does not know it yet.
+        // The queue may be so new that this node's metadata image does not contain it yet.
         if self.orphaned.entry(local.group()).or_insert_with(Instant::now).elapsed() < MISSING_QUEUE_TIMEOUT {
             return;
         }

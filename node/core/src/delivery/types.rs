@@ -1,4 +1,4 @@
-//! The types that protocols exchange with queues: messages, deliveries, consumers and errors. Plain data.
+//! The plain data types that the protocol crates exchange with queues: messages, deliveries, consumers and errors.
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
@@ -6,60 +6,62 @@ pub use crate::rpc::queues::{Deaths, PeekState, PublishOptions, QueueCounts, Que
 
 use crate::rpc::queues::Response;
 
-/// Messages per peek.
+/// The maximum number of messages that one peek returns.
 pub const PEEK_MAX: usize = 1_000;
 
 /// A message to publish.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// One record batch of one record.
+    /// The message, encoded as a Kafka record batch with exactly one record.
     pub batch: Bytes,
-    /// The queue's own limits win where they are lower. The key counts only if the queue deduplicates.
+    /// The publisher's options for this message. The queue's own limits apply where they are lower, and the
+    /// deduplication key is ignored unless the queue deduplicates.
     pub options: PublishOptions,
-    /// The publisher would not hear of a failure, so the message is resent for as long as its outcome is awaited, and
-    /// may be duplicated.
+    /// Set if the publisher gets no confirmation, and so would not learn of a failure. The gateway then resends the
+    /// message for as long as the caller awaits the outcome, which may create duplicates.
     pub unconfirmed: bool,
 }
 
-/// A message that a consumer has until it settles it.
+/// A message delivered from a queue. The consumer holds the message until it acknowledges or rejects it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivered {
     pub offset: i64,
     /// The number of failed deliveries so far.
     pub failures: u32,
-    /// Whether it may have been delivered before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// The batch that holds the record of this offset: one that a Kafka client made may hold others. Base offset and
-    /// leader epoch are in its header.
+    /// The record batch that contains the message at `offset`. A batch from a Kafka producer may contain other records
+    /// too. The base offset and the leader epoch are set in the batch header.
     pub record: Bytes,
 }
 
-/// Why a message is not confirmed.
+/// The reason why a publish was not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
-    /// The queue is full, and its rule is to refuse.
+    /// The queue is full, and its overflow setting rejects new messages.
     #[error("the queue is full")]
     Rejected,
     /// The publish failed, or its outcome is unknown.
     #[error("the message is not confirmed: {0}")]
     Unavailable(String),
-    /// There is no such queue any more.
+    /// The queue has been deleted.
     #[error("the queue does not exist")]
     NotFound,
-    /// Only for a writer that has asked for an id.
+    /// The stream rejected the entry id or the condition of the append. Only a writer that requests an id, as XADD
+    /// does, gets this error.
     #[error(transparent)]
     Id(model::stream::IdRefusal),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueEvent {
-    /// Messages, in the order in which they are to be delivered.
+    /// Messages for the consumer, in the order in which the client must receive them.
     Delivered(Vec<Delivered>),
-    /// The consumer is cancelled for this reason. It may still settle its messages.
+    /// The server has canceled the consumer for the given reason. The consumer may still settle the messages it holds.
     Cancelled(String),
 }
 
-/// The queue's leader gave up on this node, and redelivered the messages that a consumer here held.
+/// The queue's leader considered this node unresponsive, and redelivered the messages that a local consumer held.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "messages of queue '{queue}' were redelivered to other consumers, because this node did not respond to the \
@@ -69,48 +71,52 @@ pub struct MessagesLost {
     pub queue: String,
 }
 
-/// Receives a consumer's events. Keep the channel small: a backlog of a few MiB behind it pauses deliveries.
+/// The channel through which a queue consumer gets its events. Keep the capacity small: backpressure pauses deliveries
+/// only once a few MiB are waiting to enter the channel.
 pub type Events = mpsc::Sender<QueueEvent>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerSpec {
     /// How many unsettled messages the consumer may hold, up to `CREDIT_MAX`.
     pub credit: u32,
-    /// The higher, the sooner it is served.
+    /// Consumers with a higher priority are served first.
     pub priority: i32,
     pub exclusive: bool,
-    /// Deliveries per second.
+    /// The maximum number of deliveries per second, or `None` for no limit.
     pub max_rate: Option<u32>,
 }
 
-/// How long a consumer's answers wait, because a quota keeps its node from reading the connection.
+/// How long a consumer's acknowledgements are delayed because a quota keeps the gateway from reading the connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AnswerDelay {
     #[default]
     None,
-    /// The consumer's deliveries do not time out.
+    /// The consumer's unacknowledged deliveries do not time out during the delay.
     Short,
-    /// In addition, the consumer gets no new messages.
+    /// The consumer's deliveries do not time out, and the consumer gets no new messages during the delay.
     Long,
 }
 
-/// What the consumer of a reader allows it to send.
+/// The flow-control state (prefetch) of an AMQP consumer that subscribes to a stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Credit {
     /// How many unsettled messages the consumer may hold.
     pub(super) limit: u32,
+    /// The total number of messages that the consumer has settled.
     pub(super) settled: u64,
+    /// Set to make the subscription stop sending messages.
     pub(super) is_retired: bool,
 }
 
 impl Credit {
-    /// How many messages may follow those that were sent.
+    /// Returns how many more messages the subscription may send, given that it has sent `sent` in total.
     pub(super) fn free(&self, sent: u64) -> usize {
         usize::try_from((self.settled + u64::from(self.limit)).saturating_sub(sent)).unwrap_or(usize::MAX)
     }
 }
 
-/// Messages that one consumer holds, at most, whatever credit it has: each costs its leader about 150 bytes.
+/// The maximum number of unsettled messages per consumer, regardless of the requested prefetch. Each such message takes
+/// about 150 bytes of the leader's memory.
 pub const CREDIT_MAX: u32 = model::limits::QUEUE_HELD_MAX as u32;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -119,7 +125,7 @@ pub enum ConsumeError {
         "the queue has an exclusive consumer, or exclusive access was requested while the queue has other consumers"
     )]
     Exclusive,
-    /// There is no such queue any more.
+    /// The queue has been deleted.
     #[error("the queue does not exist")]
     NotFound,
     #[error(

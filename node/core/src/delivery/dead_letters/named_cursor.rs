@@ -1,5 +1,5 @@
-//! The dead letters of named cursors: copies in the cursor's dead-letter topic, with Kafka's headers (KIP-1191).
-//! While that topic is missing or unfit, the letters wait, and their records stay in the log.
+//! Writes the dead letters of a named cursor to the cursor's dead-letter topic, with Kafka's headers (KIP-1191). While
+//! that topic is missing or unusable, the dead letters wait, and their records stay in the source log.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,12 +19,12 @@ use crate::delivery::served_log::{CURSOR, ServedLog};
 use crate::log_limit::LogLimit;
 use crate::message::{is_marked, marked, record};
 
-/// How the names of a dead letter's own headers begin.
+/// The prefix of the headers that describe a dead letter's origin and cause (KIP-1191).
 const PREFIX: &str = "__dlq.errors.";
 
 struct CursorOutbox<'a> {
     log: &'a ServedLog,
-    /// By name, the topics that do not take a share group's dead letters.
+    /// Rate-limits, by topic name, the warning that a topic cannot accept a share group's dead letters.
     unfit_targets: &'a LogLimit,
     which: CursorRef,
 }
@@ -34,8 +34,9 @@ impl CursorOutbox<'_> {
         self.log.local.raft().partition(|machine| machine.stream().cursor_at(self.which).map(read)).flatten()
     }
 
-    /// Empty without a dead-letter topic, and `None` while it cannot take letters. The letters of one partition go to
-    /// one partition, so they keep their order.
+    /// Returns the partition that receives this cursor's dead letters. The list is empty if no dead-letter topic is
+    /// configured; `None` means that the topic is currently unusable. Each source partition maps to one target
+    /// partition, so its dead letters keep their order.
     fn target(&self) -> Option<Vec<CursorId>> {
         let Some(name) = self.cursor(|cursor| cursor.rules().dead_letter_topic.clone())? else {
             return Some(Vec::new());
@@ -69,7 +70,7 @@ impl CursorOutbox<'_> {
     }
 }
 
-/// Why a topic cannot take the dead letters of a share group.
+/// The reason why a topic cannot accept the dead letters of a share group.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum TargetError {
     #[error("the dead-letter topic does not exist, or is internal or compacted")]
@@ -83,8 +84,8 @@ pub(crate) enum TargetError {
     NotEnabled,
 }
 
-/// The topic `name`, or why it takes no letters of a share group that reads `source`. A group's configs are set without
-/// regard to either topic, so only a partition's leader can tell.
+/// Returns the topic `name` if it can accept the dead letters of a share group that reads `source`. A group's configs
+/// are not validated against either topic when they are set, so the partition's leader has to make this check.
 pub(crate) fn share_target<'i>(image: &'i Image, name: &str, source: TopicId) -> Result<&'i Arc<Topic>, TargetError> {
     match image.topic(name).filter(|topic| accepts_dead_letters(image, topic)) {
         None => Err(TargetError::Unusable),
@@ -94,13 +95,16 @@ pub(crate) fn share_target<'i>(image: &'i Image, name: &str, source: TopicId) ->
     }
 }
 
-/// Compaction would drop the letters without a key, and all but the last of each key.
+/// Returns whether `topic` can store dead letters. Internal topics cannot, and neither can compacted plain topics:
+/// compaction would drop dead letters without a key, and all but the last of each key.
 pub(crate) fn accepts_dead_letters(image: &Image, topic: &Topic) -> bool {
     !topic.is_internal() && (image.queue_of_topic(topic.id).is_some() || image.compaction(topic, None).is_none())
 }
 
-/// A dead message's deliveries, and the cause of its death. A log that is not upgraded stores neither, so the cursor's
-/// delivery `limit` stands for both; without a limit, only a client ends a message.
+/// Returns the delivery count and the cause for a dead letter's headers.
+///
+/// A log below storage level 5 stores neither. In that case, the message is assumed to have reached the cursor's
+/// delivery `limit`; if there is no limit, only a consumer can have terminated the message.
 fn death(dead: &Dead, limit: Option<u32>, is_share: bool) -> (Option<u32>, &'static str) {
     const TERMINATED: &str = "a consumer has terminated the message";
     let deliveries = Some(dead.failures).filter(|count| *count > 0);
@@ -127,7 +131,8 @@ impl Outbox for CursorOutbox<'_> {
         self.target().is_some()
     }
 
-    /// A share group may have been delivered a record whose transaction is aborted.
+    /// Includes aborted records for a share group, whose consumers may have received them by reading uncommitted
+    /// records.
     fn visible(&self) -> Visibility {
         if self.is_share() { Visibility::Uncommitted } else { Visibility::Unaborted }
     }
@@ -152,13 +157,14 @@ impl Outbox for CursorOutbox<'_> {
         let own: Vec<_> =
             own.into_iter().filter_map(|(name, value)| Some((format!("{PREFIX}{name}"), value?))).collect();
 
+        // A share group's dead letter contains the original key, value and headers only if the group is configured so.
         let is_copy = self.cursor(|cursor| cursor.share().is_none_or(|share| share.letters_have_value))?;
         let kept = record.headers.filter(|header| is_copy && !header.key.starts_with(PREFIX.as_bytes()));
         let kept: Vec<_> = kept.collect();
         let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
         headers.extend(own.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
         let mut letter = BatchBuilder::new(Compression::None);
-        // Readers tell by the mark that no Kafka client has written the message.
+        // Preserve the batch's mark, which tells consuming protocols that the message did not come from a Kafka client.
         if is_copy && is_marked(batch) {
             letter = marked(letter);
         }
@@ -172,7 +178,8 @@ impl Outbox for CursorOutbox<'_> {
     }
 }
 
-/// Never returns. A claim that kills a message wakes this loop, and the keeper does so for a new leader.
+/// Sends the dead letters of all named cursors of `log`, and never returns. The loop is woken after a command marks a
+/// message as dead, and by the supervisor's scan after a leader change.
 pub(crate) async fn send_cursor_dead_letters(log: &ServedLog) {
     let unfit_targets = LogLimit::default();
     let mut pauses = BACKOFF;
@@ -192,7 +199,7 @@ pub(crate) async fn send_cursor_dead_letters(log: &ServedLog) {
     }
 }
 
-/// Returns whether the round has got further.
+/// Routes and sends some of one cursor's dead letters. Returns whether any progress was committed.
 async fn named_round(log: &ServedLog, unfit_targets: &LogLimit, which: CursorRef) -> bool {
     let round = super::round(log, CursorOutbox { log, unfit_targets, which }).await;
     let commands = round.commands.into_iter().map(|command| Command::Change(which, Change::Letters(command)));

@@ -1,4 +1,4 @@
-//! The dead letters of a queue: routed through its dead-letter exchange, with their death in `x-death`.
+//! Routes the dead letters of a queue through its dead-letter exchange, and records the cause in the `x-death` header.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub(crate) struct QueueOutbox<'a> {
     pub(crate) gateway: &'a QueueGateway,
     pub(crate) log: &'a ServedLog,
     pub(crate) topology: &'a dyn Topology,
-    /// This round has brought the image up to date.
+    /// Whether the metadata image has already been refreshed during this pass over the dead messages.
     pub(crate) is_current: bool,
 }
 
@@ -35,12 +35,14 @@ impl Outbox for QueueOutbox<'_> {
 
     async fn targets(&mut self, batch: &Bytes, offset: i64) -> Option<Vec<CursorId>> {
         let mut targets = self.route(batch, offset);
-        // A stale image may lack a binding that the message needs, so nothing is dropped before it is up to date.
+        // A stale metadata image may lack a binding, so refresh the image before dropping a message as unroutable.
         if targets.is_empty() && !self.is_current {
             self.is_current = self.topology.refresh().await;
             targets = self.is_current.then(|| self.route(batch, offset))?;
         }
 
+        // The outbox stores a limited number of targets per message. The others get an ordinary publish, in two groups
+        // because JetStream streams need a different encoding.
         let further = targets.split_off(targets.len().min(DEAD_TARGETS_MAX));
         let (with_subjects, others): (Vec<_>, Vec<_>) =
             further.into_iter().partition(|target| target.kind().has_subjects());
@@ -55,7 +57,8 @@ impl Outbox for QueueOutbox<'_> {
         let exchange = rules.dead_letter_exchange.as_deref().unwrap_or_default();
         let mut letter = content.dead(&death, exchange, rules.dead_letter_routing_key.as_deref());
 
-        // In a stream of JetStream, a key would take the place of the subject by which the letter is routed.
+        // A JetStream stream would use the record's key as the subject, instead of the subject by which the dead letter
+        // was routed.
         let image = self.log.context.image();
         let queue = image.partition_of_group(target).and_then(|(topic, _)| image.queue_of_topic(topic.id));
         if queue.is_some_and(|queue| queue.kind().has_subjects()) {
@@ -82,7 +85,9 @@ impl QueueOutbox<'_> {
         self.topology.route_dead_letter(&self.log.queue, &self.log.rules(), &death, &content)
     }
 
-    /// Publishes a dead letter to targets of one kind that the outbox has no room for. A new leader may do so again.
+    /// Publishes a dead letter directly to targets that do not fit into the replicated outbox, retrying until each has
+    /// accepted it or is deleted. A new leader may publish the dead letter again. The message is encoded once, so
+    /// either all of `targets` or none must have subjects.
     async fn publish(&self, batch: &Bytes, offset: i64, targets: &[Arc<Queue>]) {
         let Some(first) = targets.first() else { return };
         let Some((batch, options)) = self.dead_letter(batch, offset, first.partition_group) else { return };

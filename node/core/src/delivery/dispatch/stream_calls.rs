@@ -1,6 +1,8 @@
-//! Routes each call about a stream or a named cursor to the component of the log that answers it. What a call changes
-//! goes through the proposer, and is answered after its commit.
-//! Invariant: for whatever reads, waits or counts, the log ends at its last stable offset; see [`extent_of`].
+//! Routes each call about a stream or a named cursor to the leader-side component that serves it. A call that changes
+//! replicated state goes through the proposer, and gets its response after the commit.
+//!
+//! Invariant: reads, waits and counts treat the last stable offset as the end of the log. `extent_of` describes the
+//! exception for share groups.
 use bytes::Bytes;
 use futures::future::join;
 use model::named::{Named, Report};
@@ -64,15 +66,16 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
     Ok((outcome, Vec::new()))
 }
 
-/// Refuses what a closed, expired or loading log does not answer.
+/// Rejects the call if the log is not open on this node or has expired. Also rejects reads during a restore.
 async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
+    // `Seen` is exempt because the leader sends it to followers, whose logs are never open.
     if !log.is_open() && !matches!(call, Call::Seen(_)) {
         return Err(CallError::Retry);
     }
     if log.has_expired() {
         return Err(StreamRefusal::Id(UnmetCondition::Expired.into()).into());
     }
-    // A loading log still has its removed records, and lacks others.
+    // A log that is being restored still contains removed records, and lacks some of the others.
     let reads =
         matches!(call, Call::Read(_) | Call::Fetch(_) | Call::Search(..) | Call::Subjects { .. } | Call::Keyed { .. });
     if reads && log.machine(|machine| machine.stream().is_loading())? {
@@ -82,7 +85,8 @@ async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
     Ok(())
 }
 
-/// Answers for the reader or the named cursor of this name.
+/// Serves a call for the reader or named cursor called `name`. If no reader handles the call, it goes to the named
+/// cursors.
 async fn serve_consumer(components: &LogComponents, name: &str, call: CursorCall) -> Result<(Outcome, Vec<Bytes>)> {
     if let Some(reader) = components.readers.reader_named(name)?
         && let Some(outcome) = Box::pin(components.readers.serve_as_cursor(reader, &call)).await?
@@ -92,7 +96,7 @@ async fn serve_consumer(components: &LogComponents, name: &str, call: CursorCall
     components.consumers.serve_cursor(name, call).await
 }
 
-/// The readers travel in the parts.
+/// Lists the log's named cursors in the `Outcome`, and its readers in the accompanying byte buffers.
 async fn list_cursors(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>)> {
     let views = components.log.confirmed(|machine| {
         let stream = machine.stream();
@@ -101,6 +105,8 @@ async fn list_cursors(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>
     Ok((Outcome::Cursors(Report(views.await?)), Box::pin(components.readers.reader_views()).await?))
 }
 
+/// Creates a named cursor, as for XGROUP CREATE. The limit `cursors_max` counts the cursors of all replicas on this
+/// node.
 async fn open_cursor(
     components: &LogComponents,
     name: String,
@@ -117,6 +123,7 @@ async fn open_cursor(
     }
 
     let start = stream.start_at(from, rules.leases.is_some()).await?;
+    // An ephemeral consumer whose creator had no right to the name must yield the name to a durable cursor.
     let yielding = log.machine(|machine| {
         let (which, known) = machine.stream().cursor(&name)?;
         Ephemeral::of(known.rules())?.yields_name.then_some(which)
@@ -127,7 +134,8 @@ async fn open_cursor(
     })?;
     let replaces = Ephemeral::of(&rules).is_none();
     let open = log.change(Command::Open { name, token, start, rules: Named(rules) });
-    // Both commands are queued before either commits, so the reader's client has no time to take the name back.
+    // Both commands are queued before either commits, so the client of the replaced consumer has no time to create that
+    // consumer again.
     match (yielding, yielding_reader) {
         (Some(which), _) if replaces => Box::pin(join(consumers.close(which), open)).await.1,
         (_, Some(which)) if replaces => Box::pin(join(readers.close_readers(&[which]), open)).await.1,

@@ -1,5 +1,7 @@
-//! Counts a log's consumers besides those of its queue. Gateways know who waits, and the leader who holds messages.
-//! Invariant: a consumer has the same id on every node, so one that both holds and waits counts once.
+//! Counts the consumers of a log that do not consume through its queue cursor. Gateways know which clients are waiting
+//! for messages, and the leader knows which consumers hold messages.
+//!
+//! Invariant: a consumer has the same id on every node, so a consumer that both holds messages and waits counts once.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,14 +15,15 @@ use crate::delivery::{StreamError, StreamHandle, digest};
 use crate::rpc::cursors::ActiveConsumer;
 use crate::rpc::requests::ActiveConsumers;
 
-/// The blocked reads of this node's clients, by number. A connection has at most one.
+/// The blocked XREAD and XREADGROUP commands of this node's clients, keyed by a serial number. A connection has at most
+/// one blocked read.
 #[derive(Default)]
 pub(super) struct BlockedReads {
     last: AtomicU64,
     all: Mutex<BTreeMap<u64, Vec<ActiveConsumer>>>,
 }
 
-/// Counts a client as a consumer, until this is dropped.
+/// A guard that counts a blocked client as an active consumer until the guard is dropped.
 #[must_use]
 pub struct BlockedRead<'a> {
     reads: &'a BlockedReads,
@@ -33,7 +36,7 @@ impl Drop for BlockedRead<'_> {
     }
 }
 
-/// A consumer of a group, which is a named cursor without leases.
+/// Identifies a member of a Redis consumer group, which is a named cursor without leases.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupConsumer<'a> {
     pub group: &'a str,
@@ -46,7 +49,8 @@ impl GroupConsumer<'_> {
     }
 }
 
-/// The ids of a log's readers and cursors with leases, and of the consumers of its groups that hold messages.
+/// Returns the ids of the active consumers in a log's replicated state: every reader, every cursor with leases, and
+/// every member of a Redis consumer group that has pending messages.
 fn holders(machine: &PartitionMachine) -> Vec<u128> {
     let mut ids: Vec<u128> = machine.stream().readers().map(|(reader, _)| digest(&[reader.name.as_bytes()])).collect();
     for (_, cursor) in machine.stream().cursors() {
@@ -61,7 +65,8 @@ fn holders(machine: &PartitionMachine) -> Vec<u128> {
 }
 
 impl DeliveryReports {
-    /// Notes that a client waits for messages of these logs, by itself or as the consumer of a group.
+    /// Counts a blocked client as a consumer of `logs` until the returned guard is dropped. `member` is set for
+    /// XREADGROUP, and `None` for XREAD.
     pub fn note_blocked(&self, logs: &[GroupId], member: Option<GroupConsumer<'_>>) -> BlockedRead<'_> {
         let reads = &*self.blocked;
         let number = reads.last.fetch_add(1, Ordering::Relaxed);
@@ -70,7 +75,8 @@ impl DeliveryReports {
         BlockedRead { reads, number }
     }
 
-    /// Of all logs, or only of that in group `of`.
+    /// Returns this node's blocked reads, and the active consumers of the logs that this node leads. `of` restricts the
+    /// result to one log.
     pub(crate) fn active_consumers_here(&self, of: Option<GroupId>) -> Vec<ActiveConsumer> {
         let mut active: Vec<ActiveConsumer> = self.blocked.all.lock().values().flatten().copied().collect();
         active.retain(|consumer| of.is_none_or(|of| of == consumer.log));
@@ -84,8 +90,9 @@ impl DeliveryReports {
         active
     }
 
-    /// The log of each consumer that a queue's leader does not count: readers, blocked reads, consumers of groups that
-    /// hold messages, cursors with leases, and Kafka's members. Of all logs, or only of that in group `of`.
+    /// Finds the cluster's consumers that a queue's leader does not count: stream subscriptions, readers, blocked
+    /// reads, Redis group members with pending messages, cursors with leases, and members of Kafka groups. The result
+    /// lists a log once for each such consumer. `of` restricts the result to one log.
     pub(crate) async fn other_consumers(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let (mut logs, active) =
             tokio::join!(self.stream_subscriptions(of), Box::pin(self.context.ask_all(ActiveConsumers { log: of })));
@@ -94,14 +101,15 @@ impl DeliveryReports {
         logs
     }
 
-    /// Whether the log has any of [`Self::other_consumers`]. A deletion rests on this, so the leader must answer.
+    /// Returns whether the log has any consumer that `other_consumers` counts. The result decides whether the log may
+    /// be deleted, so an unreachable leader causes an error rather than `false`.
     pub(crate) async fn has_other_consumers(&self, stream: StreamHandle) -> Result<bool, StreamError> {
         if !self.other_consumers(Some(stream.group())).await.is_empty() {
             return Ok(true);
         }
         match self.consumers.cursors_of(&Permit::node(stream)).await {
             Ok(cursors) => Ok(cursors.iter().any(|cursor| cursor.pending > 0 || cursor.rules.leases.is_some())),
-            // Below its level, no named cursor exists.
+            // The cluster's storage level is too low for named cursors, so none can exist.
             Err(StreamError::Level(_)) => Ok(false),
             Err(error) => Err(error),
         }

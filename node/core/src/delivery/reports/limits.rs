@@ -1,5 +1,7 @@
-//! Which queues and named cursors are at a bound that stops their work. Each node answers for the logs that it leads,
-//! from what their loops have published, so a question wakes no loop and no sleeping log.
+//! Finds the queues and named cursors that have reached a limit that stops their work.
+//!
+//! Each node reports on the logs that it leads, from state that their loops have already published. A request therefore
+//! wakes neither a loop nor a sleeping Raft group.
 use std::sync::Arc;
 
 use model::GroupId;
@@ -18,13 +20,14 @@ use crate::rpc::cursors::{CursorBound, ReachedBound};
 use crate::rpc::requests::{self, ReachedBounds};
 use crate::rpc::tools::HotKey;
 
-/// The bounds that one node's answer names. A spent budget may fill thousands of windows, and each key costs a read.
-const ANSWER_MAX: usize = 32;
-/// The waiting dead letters at which a share group is reported although their topic is fit, since it may be full or
-/// leaderless. About 35,000 fill a cursor.
+/// The maximum number of reached limits in one node's response. When the node's budget for ordering by key runs out,
+/// thousands of look-ahead windows may be full at once, and each reported key costs a log read.
+const REPORTED_MAX: usize = 32;
+/// The number of waiting dead letters at which a share group is reported even though its dead-letter topic is
+/// configured correctly, because that topic may be full or leaderless. A cursor is full at about 35,000 dead letters.
 const LETTERS_WARNED: u64 = 10_000;
 
-/// A reached bound whose keys are not read yet.
+/// A reached limit, with the data needed to read from the log which message keys are responsible.
 struct Reached {
     report: ReachedBound,
     ordered_by: Option<OrderedBy>,
@@ -32,12 +35,13 @@ struct Reached {
 }
 
 impl DeliveryReports {
-    /// The bounds that are reached on all nodes that answer.
+    /// Collects the limits that queues and cursors have reached from all nodes that respond.
     pub async fn reached_bounds(&self) -> Vec<ReachedBound> {
         self.context.ask_all(ReachedBounds {}).await.into_iter().flatten().collect()
     }
 
-    /// All bounds that are reached on this node, without keys.
+    /// Returns all reached limits of the logs that this node leads. Reads no records, so the `keys` of each report are
+    /// empty.
     pub fn reached_bounds_here(&self) -> Vec<ReachedBound> {
         let image = self.context.image();
         self.led_logs().iter().flat_map(|it| reached(it, &image)).map(|reached| reached.report).collect()
@@ -48,7 +52,7 @@ impl DeliveryReports {
         let mut reports = Vec::new();
         for components in self.led_logs() {
             for Reached { mut report, ordered_by, lines } in reached(&components, &image) {
-                if reports.len() == ANSWER_MAX {
+                if reports.len() == REPORTED_MAX {
                     return reports;
                 }
                 if let Some(by) = ordered_by {
@@ -60,7 +64,8 @@ impl DeliveryReports {
         reports
     }
 
-    /// The hottest key of an ordered queue's full window, if its leader answers and knows of one.
+    /// Returns the key with the most messages in the full look-ahead window of a queue that is ordered by key. Returns
+    /// `None` if the leader knows no such key or does not respond.
     pub async fn hot_key(&self, queue: &Queue) -> Option<HotKey> {
         queue.spec.ordered_by()?;
         self.context.ask_leader(queue.partition_group, requests::HotKey { queue: queue.partition_group }).await.ok()?
@@ -100,6 +105,7 @@ fn reached(components: &LogComponents, image: &Image) -> Vec<Reached> {
         }
         for (which, lines) in full_windows {
             let cursor = which.and_then(|which| machine.stream().cursor_at(which));
+            // Skip the window of a deleted named cursor. The queue's own window has no `which`.
             if cursor.is_some() == which.is_some() {
                 all.push(Reached { lines, ..at_bound(log, CursorBound::LookAhead, cursor) });
             }
@@ -131,7 +137,8 @@ fn has_stuck_letters(log: &ServedLog, image: &Image, cursor: &Cursor) -> bool {
     waiting >= LETTERS_WARNED || (waiting > 0 && share_target(image, topic, log.queue.topic).is_err())
 }
 
-/// A named cursor at `bound`, or without one the queue.
+/// Builds the report that `cursor` has reached the limit `bound`. If `cursor` is `None`, the report is about the queue
+/// itself.
 fn at_bound(log: &ServedLog, bound: CursorBound, cursor: Option<&Cursor>) -> Reached {
     let report = ReachedBound {
         bound,

@@ -1,5 +1,7 @@
-//! The one report of named cursors, from which lists, pages and metrics are made. Each node answers for the logs that
-//! it leads. Only reads, so a sleeping log stays asleep. Never guesses: without a leader the figures are unknown.
+//! Builds the report on named cursors from which all listings, console pages and metrics are derived.
+//!
+//! Each node reports on the logs that it leads. A report only reads, so a sleeping Raft group stays asleep. If a log
+//! has no leader, the statistics of its cursors are reported as unknown rather than estimated.
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,19 +26,24 @@ use crate::router::LocalPartition;
 use crate::rpc::cursors::{CursorDeliveries, CursorFigures, LedLog, LogCursor, Selection};
 use crate::rpc::requests::NamedCursors;
 
-/// How long one report reads times from logs. The next report goes on, since times are remembered.
-const READING: Duration = Duration::from_secs(1);
-/// How long one report compares messages with filters. The next report goes on, since counts are remembered.
-const FILTERING: Duration = Duration::from_millis(250);
-/// The search for a queue's oldest message passes each delayed one. With more of those, its age is unknown.
+/// How long one report may spend reading message timestamps from logs. Timestamps are cached, so the next report
+/// continues the work.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long one report may spend matching messages against subject filters. The counts are cached, so the next report
+/// continues the work.
+const FILTER_TIMEOUT: Duration = Duration::from_millis(250);
+/// The number of delayed messages above which a queue's lag is reported as unknown, because the search for the oldest
+/// ready message has to step over each delayed message.
 const DELAYED_MAX: u64 = 20_000;
-/// The bytes of one node's answer, of which 50,000 cursors with short names take half. Further logs are left out.
-const ANSWER_BYTES_MAX: usize = 96 << 20;
-/// The JSON of a cursor without its texts, and the most that a byte of a text becomes.
+/// The maximum size of one node's response. Logs that do not fit are omitted. 50,000 cursors with short names take
+/// about half of this size.
+const RESPONSE_BYTES_MAX: usize = 96 << 20;
+/// The size allowed for one cursor's JSON, excluding its name and the values of its settings.
 const CURSOR_BYTES: usize = 800;
+/// The maximum number of bytes to which JSON escaping expands one byte of a string.
 const ESCAPED_BYTES: usize = 6;
 
-/// The times of the cursors' oldest messages, by log and offset, in ms since 1970.
+/// A cache of the timestamps of the cursors' oldest messages, in ms since 1970, keyed by log and offset.
 pub(super) type Times = BTreeMap<(GroupId, i64), i64>;
 
 /// A named cursor, such as a Redis consumer group or a JetStream consumer.
@@ -69,26 +76,28 @@ pub struct NamedCursorReport {
     pub deliveries: Option<CursorDeliveries>,
 }
 
-/// What the leaders of some logs report.
+/// The combined reports of the leaders of several logs.
 #[derive(Default)]
 pub struct LogReports {
     pub cursors: Vec<NamedCursorReport>,
     /// How long the oldest message of each queue has waited, in seconds, where that is known.
     pub queue_lags: BTreeMap<GroupId, f64>,
-    /// What each stream holds that counts its bytes.
+    /// The storage usage of each stream that tracks its size in bytes.
     pub usages: BTreeMap<GroupId, Usage>,
-    /// Present if cursors may be missing, and says why.
+    /// An explanation for the user if `cursors` may be incomplete.
     pub lacks: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ReportDepth {
-    /// Only a filter makes the report read a log. Ages are unknown, and so are the figures of ephemeral cursors.
+    /// Reports message counts, and reads records only to evaluate filters. Message ages and the statistics of ephemeral
+    /// cursors are unknown.
     Counts,
+    /// Reports all statistics, and reads the timestamp of each cursor's oldest message to compute the lag.
     Ages,
 }
 
-/// What one report may still read, and the times that it has used.
+/// The remaining time budgets of a report in progress, and the timestamps that the report has used.
 struct Reading {
     times_until: Instant,
     filtering_left: Duration,
@@ -96,25 +105,27 @@ struct Reading {
 }
 
 impl DeliveryReports {
-    /// The cursors that the caller may see, of one topic or of all; by topic, partition and name.
+    /// Returns the cluster's named cursors that `caller` may describe, ordered by topic, partition and name. `only`
+    /// restricts the result to one topic.
     pub async fn gather_cursors(&self, caller: &Caller, only: Option<&Topic>) -> Gathered<NamedCursorReport> {
         let LogReports { cursors, lacks, .. } = self.gather_reports(caller, only).await;
         Gathered { rows: cursors, lacks }
     }
 
-    /// Like [`Self::gather_cursors`], with the lags of the queues.
+    /// Returns the same cursors as `gather_cursors`, together with the lag of queues and the storage usage of streams.
     pub(crate) async fn gather_reports(&self, caller: &Caller, only: Option<&Topic>) -> LogReports {
         let image = self.context.image();
-        // No cursor exists yet, and nodes of an older build would count as silent.
+        // Below storage level 4, no named cursor exists, and nodes of an older release would be counted as
+        // unresponsive.
         if image.require(Level::V4).is_err() {
             return LogReports::default();
         }
         let of = Selection { topic: only.map(|topic| topic.id), ..Selection::default() };
-        let answers = self.context.ask_all(NamedCursors { of: of.clone() }).await;
-        let answers: Vec<LedLog> = answers.into_iter().flatten().collect();
-        let queue_lags = queue_lags(&answers);
-        let usages = usages(&answers);
-        let mut led: BTreeMap<GroupId, _> = answers.into_iter().map(|led| (led.log, led.cursors)).collect();
+        let responses = self.context.ask_all(NamedCursors { of: of.clone() }).await;
+        let responses: Vec<LedLog> = responses.into_iter().flatten().collect();
+        let queue_lags = queue_lags(&responses);
+        let usages = usages(&responses);
+        let mut led: BTreeMap<GroupId, _> = responses.into_iter().map(|led| (led.log, led.cursors)).collect();
 
         let topics = image.visible_topics().filter(|it| !it.is_internal() && of.topic.is_none_or(|id| id == it.id));
         let logs: Vec<GroupId> = topics.flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
@@ -133,17 +144,17 @@ impl DeliveryReports {
         LogReports { cursors: rows, queue_lags, usages, lacks: (silent > 0).then_some(lacks) }
     }
 
-    /// One cursor, if it exists. Only its leader is asked.
+    /// Requests the report on one cursor from its log's leader. Returns `None` if the cursor does not exist.
     pub(crate) async fn report(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorReport>, AskError> {
         let log = cursor.stream.group();
         let topic = Some(cursor.stream.queue().topic);
         let of = Selection { topic, name: Some(cursor.name.clone()), ..Selection::default() };
-        let answer = self.context.ask_leader(log, NamedCursors { of }).await?;
-        let led = answer.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
+        let response = self.context.ask_leader(log, NamedCursors { of }).await?;
+        let led = response.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
         Ok(reports(&self.context.image(), log, led.cursors, |_| true).pop())
     }
 
-    /// Of the logs that this node leads, so that each cursor appears once in the cluster.
+    /// Reports on the logs that this node leads, so that each cursor appears once among the reports of all nodes.
     pub async fn reports_here(&self, depth: ReportDepth) -> LogReports {
         let logs = self.read_logs(&Selection::default(), depth).await;
         let image = self.context.image();
@@ -153,7 +164,8 @@ impl DeliveryReports {
         LogReports { cursors, queue_lags, usages, lacks: None }
     }
 
-    /// The records that readers and named cursors have got from this node since the last call, with their topics.
+    /// Returns, for each log, its topic and the number of records that this node has delivered by stream reads, readers
+    /// and named cursors. Resets the counters.
     pub(crate) fn take_records_read(&self) -> Vec<(TopicId, u64)> {
         let served = self.registry.list(None);
         let all = served.iter().map(|it| (it.log.queue.topic, it.log.records_read.swap(0, Ordering::Relaxed)));
@@ -164,17 +176,18 @@ impl DeliveryReports {
         self.read_logs(of, if of.shares_of.is_empty() { ReportDepth::Ages } else { ReportDepth::Counts }).await
     }
 
-    /// A leader without a majority knows only the last figures, so its log is left out.
+    /// Reports on the selected logs that this node leads. A log whose leader has lost its quorum is omitted, because
+    /// its statistics may be stale.
     async fn read_logs(&self, of: &Selection, depth: ReportDepth) -> Vec<LedLog> {
         let mut locals = self.context.router.locals();
         locals.retain(|local| of.topic.is_none_or(|id| id == local.placement().id));
         locals.retain(|local| of.shares_of.is_empty() || of.shares_of.contains(&local.group()));
 
         let has_ages = depth == ReportDepth::Ages;
-        let times_until = Instant::now() + if has_ages { READING } else { Duration::ZERO };
-        let mut reading = Reading { times_until, filtering_left: FILTERING, times: Times::new() };
+        let times_until = Instant::now() + if has_ages { READ_TIMEOUT } else { Duration::ZERO };
+        let mut reading = Reading { times_until, filtering_left: FILTER_TIMEOUT, times: Times::new() };
         let now_ms = self.context.clock().wall_ms();
-        let mut room = ANSWER_BYTES_MAX;
+        let mut room = RESPONSE_BYTES_MAX;
         let mut logs = Vec::new();
         for local in locals.iter().filter(|local| self.context.is_leader_of(local)) {
             let Some(mut views) = views(local, of.name.as_deref(), now_ms) else { continue };
@@ -198,6 +211,7 @@ impl DeliveryReports {
             logs.push(LedLog { log: local.group(), cursors, queue_lag_seconds, usage: usage(local) });
         }
 
+        // Only a report on all logs replaces the cache, which evicts the timestamps that no cursor needs anymore.
         if has_ages && *of == Selection::default() {
             *self.times.lock() = reading.times;
         }
@@ -208,7 +222,7 @@ impl DeliveryReports {
         let leases = view.rules.consumer_leases().filter(|leases| !view.leases.is_reader && !leases.is_unfinished())?;
         let has_wait_queues = self.context.image().require(Level::V5).is_ok();
         let components = self.registry.get(local.group()).filter(|_| has_wait_queues);
-        // The subscribers of a push consumer stand in its line too.
+        // The waiters of a push consumer are its subscribers, which must not be reported as waiting pulls.
         let pulls = if leases.pushes_to.is_some() {
             Some(0)
         } else {
@@ -217,7 +231,8 @@ impl DeliveryReports {
         Some(CursorDeliveries { leases: view.leases, pulls })
     }
 
-    /// A view counts the messages that a filter will skip, so those are taken out here.
+    /// Computes a cursor's statistics, including its lag. The unread count of `view` includes messages that the
+    /// cursor's filter will skip, so those are subtracted as far as the time budget allows.
     async fn read_figures(
         &self,
         local: &LocalPartition,
@@ -251,7 +266,9 @@ impl DeliveryReports {
         figures
     }
 
-    /// A reader as its leader knows it. Takes its time from `budget`, and begins no count of a filter without.
+    /// Returns a reader's state from the leader's memory, which may be ahead of `committed`, and deducts the time spent
+    /// from `budget`. Returns `None` if the state is unavailable, or if no budget is left to count the filter's
+    /// matches.
     async fn live_view(
         &self,
         local: &LocalPartition,
@@ -269,8 +286,8 @@ impl DeliveryReports {
         view.filter(|view| has_time || !has_filter || view.unread == 0)
     }
 
-    /// How long the oldest ready or unacknowledged message has waited, a delayed one since it is due. `None` also for
-    /// a log without a queue.
+    /// Returns how many seconds the queue's oldest ready or unacknowledged message has waited. A delayed message counts
+    /// from its due time. Returns `None` if the age is unknown or the log has no queue.
     async fn queue_lag(&self, local: &LocalPartition, reading: &mut Reading) -> Option<f64> {
         let now_ms = self.context.clock().wall_ms();
         let counts = self.read_cursor(local.group(), |set| set.counts(now_ms))?;
@@ -285,13 +302,16 @@ impl DeliveryReports {
             let ready = set.priorities().into_iter().filter_map(|priority| set.next_ready(priority, 0, now_ms));
             ready.min().map(|(offset, _)| (offset, set.exception(offset).not_before))
         })?;
-        // The messages behind an open transaction count as delayed.
+        // Messages at or beyond the last stable offset wait for an open transaction, so they count as delayed, not as
+        // lag.
         let last_stable = local.raft().partition(PartitionMachine::last_stable_offset)?;
         let Some((offset, due_ms)) = oldest.filter(|(offset, _)| *offset < last_stable) else { return Some(0.0) };
         let age_ms = self.age_ms(local, offset, reading).await?;
         Some(seconds(due_ms.map_or(age_ms, |due_ms| age_ms.min(now_ms.saturating_sub(due_ms)))))
     }
 
+    /// Returns the age of the record at `offset`. Returns `None` if the timestamp is not cached, and the read fails or
+    /// the report has run out of time.
     async fn age_ms(&self, local: &LocalPartition, offset: i64, reading: &mut Reading) -> Option<i64> {
         let key = (local.group(), offset);
         let known = reading.times.get(&key).copied().or_else(|| self.times.lock().get(&key).copied());
@@ -300,7 +320,7 @@ impl DeliveryReports {
             None if Instant::now() >= reading.times_until => return None,
             None => match self.context.node_logs().timestamp_at(local, offset).await.ok()? {
                 Some(time_ms) => time_ms,
-                // Compaction has dropped all that was left.
+                // Compaction has removed all records from this offset on, so no message is waiting.
                 None => return Some(0),
             },
         };
@@ -308,7 +328,8 @@ impl DeliveryReports {
         Some(self.context.clock().wall_ms().saturating_sub(time_ms).max(0))
     }
 
-    /// The cursors of a log whose leader is silent, as far as this node has a replica.
+    /// Lists a log's cursors without statistics from the local replica, if there is one. This is the fallback when the
+    /// log's leader does not respond.
     fn names_here(&self, log: GroupId) -> Vec<LogCursor> {
         let now_ms = self.context.clock().wall_ms();
         let views = self.context.router.local(log).and_then(|local| views(&local, None, now_ms)).unwrap_or_default();
@@ -328,7 +349,8 @@ fn usages(logs: &[LedLog]) -> BTreeMap<GroupId, Usage> {
     logs.iter().filter_map(|led| Some((led.log, led.usage?))).collect()
 }
 
-/// A log counts its bytes once it has limits. A loading one lacks some of its records.
+/// Returns a stream's storage usage. Returns `None` before the stream has limits, because it does not track its size
+/// until then, and during a restore, because records are still missing.
 fn usage(local: &LocalPartition) -> Option<Usage> {
     let read = |machine: &PartitionMachine| {
         let stream = machine.stream();
@@ -337,7 +359,7 @@ fn usage(local: &LocalPartition) -> Option<Usage> {
     local.raft().partition(read).flatten()
 }
 
-/// Without figures.
+/// Converts `view` into a report row whose statistics are not filled in yet.
 fn log_cursor(view: &NamedCursorView) -> LogCursor {
     let leases = view.rules.leases.as_deref();
     let is_ephemeral = view.leases.is_reader || leases.is_some_and(Leases::is_ephemeral);
@@ -352,7 +374,8 @@ fn log_cursor(view: &NamedCursorView) -> LogCursor {
     }
 }
 
-/// `None` for a replica that holds no records.
+/// Returns the replica's named cursors and readers sorted by name, or only the one called `name`. Returns `None` if the
+/// replica is not a partition of records.
 fn views(local: &LocalPartition, name: Option<&str>, now_ms: i64) -> Option<Vec<NamedCursorView>> {
     local.raft().partition(|machine| {
         let stream = machine.stream();
@@ -366,8 +389,9 @@ fn views(local: &LocalPartition, name: Option<&str>, now_ms: i64) -> Option<Vec<
     })
 }
 
-/// Nothing waits for a Redis group that starts at an id which its stream has yet to reach. A share group's due records
-/// count as unread, since no member holds them.
+/// Returns a cursor's state with its counts adjusted for operators. A share group's records that are due for redelivery
+/// count as unread, because no member holds them. A Redis group that starts at an id beyond the end of its stream has
+/// no unread messages.
 fn view_of(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> NamedCursorView {
     let (stream, extent) = (machine.stream(), extent_of(cursor, machine));
     let view = cursor.view(stream, extent);
@@ -388,7 +412,8 @@ fn encoded_bytes_max(view: &NamedCursorView) -> usize {
     CURSOR_BYTES + ESCAPED_BYTES * (view.name.len() + rules)
 }
 
-/// All but what needs the clock or the log: the pause, the lag, and the effect of a filter.
+/// Returns the statistics that follow from `view` alone. The pause, the lag and the effect of a filter need the clock
+/// or the log, and are left unset.
 pub(crate) fn figures(view: &NamedCursorView) -> CursorFigures {
     CursorFigures {
         unread: view.unread,

@@ -1,5 +1,5 @@
-//! Shows operators the unread, pending and dead messages of a named cursor, on the log's leader. Moves nothing.
-//! Bounded by `PEEK_MAX` messages, and by the bytes of a page.
+//! Lists the unread, pending and dead messages of a named cursor for operators. A peek runs on the log's leader, and
+//! never moves the cursor. The result is limited to `PEEK_MAX` messages and about `PAGE_BYTES` of records.
 use std::collections::BTreeMap;
 
 use model::GroupId;
@@ -16,7 +16,8 @@ use crate::rpc::cursors::{CursorMessage, CursorMessageState};
 use crate::rpc::streams::CallError;
 
 impl DeliveryReports {
-    /// Up to `count` messages from the offset `from` on; `None` if there is no such cursor.
+    /// Returns up to `count` messages of the cursor or reader `name`, starting at offset `from`, or `None` if the name
+    /// is unknown. Fails unless this node leads the log.
     pub(crate) async fn messages_here(
         &self,
         log: GroupId,
@@ -53,12 +54,14 @@ impl DeliveryReports {
                 message.record = Some(record);
             }
         }
-        // Only a pending message outlives its record.
+        // A pending message stays pending after its record is deleted, so only pending messages are listed without a
+        // record.
         messages.retain(|message| message.record.is_some() || message.state == CursorMessageState::Pending);
         Ok(Some(messages))
     }
 
-    /// The unread offsets of a reader, or of a cursor that passes over some.
+    /// Searches for the unread offsets of a reader, or of a cursor that skips some records. `None` means that no search
+    /// applies, and the caller uses the cursor's replicated state instead.
     async fn search_unread(
         &self,
         log: GroupId,
@@ -86,7 +89,8 @@ fn bare(offset: i64, state: CursorMessageState) -> CursorMessage {
     }
 }
 
-/// By offset, without records. A pending message that a seek has also made unread counts as pending.
+/// Returns the cursor's first `count` messages from offset `from`, in order and without records. `matched`, if given,
+/// replaces the cursor's unread offsets. A message that is both pending and unread after a seek is listed as pending.
 fn first_messages(
     cursor: &Cursor,
     machine: &PartitionMachine,

@@ -16,8 +16,10 @@ use crate::rpc::questions::Channels;
 use crate::rpc::requests;
 
 impl DeliveryReports {
-    /// All queues of the cluster whose leader answers. A stream has its consumers of every kind, and an ordinary queue
-    /// those that take its messages, by which programs scale their workers.
+    /// Returns the statistics of every queue and stream whose leader responds.
+    ///
+    /// A stream's consumer count includes consumers of every kind. An ordinary queue counts only the consumers that
+    /// compete for its messages, because applications scale their workers by that number.
     pub async fn all_queue_stats(&self) -> BTreeMap<GroupId, QueueStats> {
         let (mut all, others) = tokio::join!(self.stats_of_leaders(), self.other_consumers(None));
         let streams = self.context.image().settings.sections.streams.clone();
@@ -27,12 +29,13 @@ impl DeliveryReports {
         all
     }
 
-    /// As [`Self::all_queue_stats`], with only the consumers that take a queue's messages.
+    /// Returns the statistics of all queues as their leaders report them. Unlike `all_queue_stats`, this does not add
+    /// the consumers of streams.
     pub(crate) async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
         self.context.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
     }
 
-    /// One queue of [`Self::all_queue_stats`].
+    /// Returns the statistics of one queue, counted as in `all_queue_stats`, or `None` if its leader is unavailable.
     pub async fn queue_stats(&self, queue: &Queue) -> Option<QueueStats> {
         if queue.is_stream() {
             return self.stats_with_all_consumers(queue).await;
@@ -41,7 +44,8 @@ impl DeliveryReports {
         Some(self.context.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?.pop()?.1)
     }
 
-    /// With every consumer that the queue's deletion would hit.
+    /// Returns a queue's statistics, counting every consumer that deleting the queue would affect. Returns `None` if
+    /// the leader is unavailable.
     pub async fn stats_with_all_consumers(&self, queue: &Queue) -> Option<QueueStats> {
         let group = queue.partition_group;
         let asked = self.context.ask_leader(group, requests::Queues { only: Some(group) });
@@ -51,7 +55,8 @@ impl DeliveryReports {
         Some(stats)
     }
 
-    /// The stream of each reader, of all streams or only of that in group `of`. Only gateways know their readers.
+    /// Lists a stream's Raft group once for each of its AMQP subscriptions; `of` restricts the result to one stream.
+    /// All nodes are queried, because only its gateway knows a subscription.
     pub(super) async fn stream_subscriptions(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let streams = self.context.image().settings.sections.streams.clone();
         let is_wanted = |group: &GroupId| streams.contains_key(&group.0) && of.is_none_or(|of| of == *group);
@@ -68,8 +73,8 @@ impl DeliveryReports {
         self.queues_led_here(only).into_iter().map(|(queue, stats)| (queue.partition_group, stats)).collect()
     }
 
-    /// The queues that are led here: all, or that of one group. A leader without a majority knows only the last
-    /// figures, so its queue is left out.
+    /// Returns the queues that this node leads, with their statistics; `of` restricts the result to one queue. A queue
+    /// whose leader has lost its quorum is omitted, because its statistics may be stale.
     pub fn queues_led_here(&self, of: Option<GroupId>) -> Vec<(Arc<Queue>, QueueStats)> {
         let mut served = self.registry.list(of);
         served.retain(|it| !it.log.queue.is_partition() && self.context.router.leads_on(&it.log.local));
@@ -77,7 +82,8 @@ impl DeliveryReports {
         served.into_iter().filter_map(|it| Some((it.log.queue.clone(), it.log.stats(now)?))).collect()
     }
 
-    /// The channels of all nodes that answer: all, or those that consume from `queue`.
+    /// Collects the AMQP channels of all nodes that respond. `queue` restricts the result to channels that consume from
+    /// that queue.
     pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
         let mut all = Channels::default();
         for of_node in self.context.ask_all(requests::Channels { queue }).await {
@@ -94,14 +100,15 @@ impl DeliveryReports {
         }
     }
 
-    /// The single active consumers of the queues that are led here: all queues, or only the one in group `of`.
+    /// Returns the active consumer of each single-active-consumer queue that this node leads. `of` restricts the result
+    /// to one queue.
     fn single_active_here(&self, of: Option<GroupId>) -> BTreeMap<GroupId, ConsumerKey> {
         self.registry.list(of).iter().filter_map(|it| Some((it.log.local.group(), single_active(&it.log)?))).collect()
     }
 }
 
 impl ServedLog {
-    /// `None` unless this node leads the queue.
+    /// Returns the statistics of this queue or stream, or `None` unless this node leads it.
     pub(crate) fn stats(&self, now: Now) -> Option<QueueStats> {
         let stats = *self.queue_loop.stats();
         let (counts, dead) = if self.queue.is_stream() {
@@ -118,7 +125,7 @@ impl ServedLog {
         self.is_open().then_some(QueueStats { counts, dead, traffic })
     }
 
-    /// Samples the rates if a sample is due.
+    /// Updates the queue's publish and delivery rates, if this node leads the queue and a sample is due.
     pub(crate) fn sample_rates(&self) {
         if let Some(traffic) = traffic(self).filter(|_| self.is_open()) {
             self.queue_loop.meter().sample(Instant::now(), traffic);
@@ -130,7 +137,8 @@ fn single_active(log: &ServedLog) -> Option<ConsumerKey> {
     log.queue_loop.stats().single_active.filter(|_| log.is_open())
 }
 
-/// The high watermark counts all publishes, under any leader.
+/// Returns a queue's traffic counters without rates. The high watermark serves as the publish count, because it
+/// includes the publishes under earlier leaders.
 fn traffic(log: &ServedLog) -> Option<QueueTraffic> {
     let end = log.local.raft().partition(|machine| machine.high_watermark())?;
     let stats = *log.queue_loop.stats();

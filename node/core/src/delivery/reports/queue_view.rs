@@ -1,5 +1,5 @@
-//! Where a queue stands: the states of its messages along the log, its consumers, and which consumer holds what.
-//! Works from any node. Looking never moves the cursor.
+//! Shows operators the state of a queue's messages, the queue's consumers, and which consumer holds which message. Any
+//! node can request the view, and doing so never moves the cursor.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ use crate::rpc::clients::ConnectionReport;
 use crate::rpc::requests::Cursor;
 use crate::rpc::tools::QueueCursorView;
 
-/// The bytes of batches that one view reads, unless its first batch is larger.
+/// The maximum size of the record batches that one view reads. The first batch is read regardless of its size.
 const READ_BYTES: usize = 4 << 20;
 
 /// A consumer of a queue, as its gateway knows it.
 pub struct QueueConsumer {
-    /// The name by which a [`QueueCursorView`] knows the consumer.
+    /// The key that identifies this consumer in a `QueueCursorView`.
     pub key: ConsumerKey,
     pub tag: String,
     /// The name of the consumer's connection.
@@ -33,14 +33,15 @@ pub struct QueueConsumer {
 }
 
 impl QueueCursorView {
-    /// How many messages a consumer holds; `None` if the leader does not know the consumer yet.
+    /// Returns how many unsettled messages `consumer` holds, or `None` if the leader does not know the consumer yet.
     pub fn held_by(&self, consumer: ConsumerKey) -> Option<usize> {
         self.held.iter().find(|(key, _)| *key == consumer).map(|(_, count)| *count)
     }
 }
 
 impl DeliveryReports {
-    /// The cursor of a queue, with up to `count` unsettled messages from offset `from` on, but without their records.
+    /// Requests the state of a queue's cursor from the leader, with up to `count` unsettled messages starting at offset
+    /// `from`. The records are omitted, so the caller needs no read permission.
     pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<QueueCursorView, AskError> {
         let mut cursor = self.cursor_with_records(&Permit::node(queue.clone()), from, count).await?;
         cursor.messages.iter_mut().for_each(|message| message.record = None);
@@ -57,7 +58,7 @@ impl DeliveryReports {
         self.context.ask_leader(queue, Cursor { queue, from, count }).await
     }
 
-    /// The consumers of a queue on the nodes that answer.
+    /// Collects the queue's consumers from all nodes that respond.
     pub async fn consumers(&self, queue: &Queue) -> Vec<QueueConsumer> {
         let mut all = Vec::new();
         for (connection, channels) in self.channels(Some(queue.partition_group)).await.by_connection {

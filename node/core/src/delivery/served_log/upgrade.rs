@@ -1,5 +1,8 @@
-//! Gives the logs that are led here the rules of storage level 5, once the cluster has that level (ADR 027).
-//! Invariant: from then on, a stream's commands and the messages from gateways follow the upgrade in their log.
+//! Switches a log's state machine to the behavior of storage level 5, once the cluster has that level (ADR 027). The
+//! leader commits `Command::Upgrade`, so all replicas switch at the same entry.
+//!
+//! Invariant: once the cluster has level 5, the upgrade precedes all further stream commands and messages from gateways
+//! in a stream's log.
 use model::level::Level;
 use model::stream::Command;
 
@@ -7,24 +10,28 @@ use super::ServedLog;
 use crate::delivery::proposals::Result;
 
 impl ServedLog {
-    /// Whether the log's next entry of commands must begin with the upgrade.
+    /// Returns whether the cluster has storage level 5 but this log has not been upgraded. If so, the next entry of
+    /// stream commands must begin with `Command::Upgrade`.
     pub(crate) fn lacks_upgrade(&self) -> bool {
         self.machine(|machine| machine.stream().is_upgraded()) == Ok(false)
             && self.context.image.borrow().require(Level::V5).is_ok()
     }
 
-    /// Whether the log needs an entry for its upgrade alone. The log of a plain queue or topic needs none.
+    /// Returns whether the leader must commit the upgrade even without other commands. Only a log with stream state or
+    /// named cursors needs such an entry; a plain queue or topic does not.
     pub(crate) fn awaits_upgrade(&self) -> bool {
         let is_in_use = self.machine(|machine| machine.stream().has_head() || machine.stream().cursor_count() > 0);
         is_in_use == Ok(true) && self.lacks_upgrade()
     }
 
-    /// Whether the log needs an entry that no client may send: for its upgrade, or for the rest of a large deletion.
+    /// Returns whether the leader must commit an entry without waiting for client traffic, either to upgrade the log or
+    /// to continue a deletion that was too large for one entry.
     pub(crate) fn needs_entry(&self) -> bool {
         self.awaits_upgrade() || self.machine(|machine| machine.stream().has_leftovers()) == Ok(true)
     }
 
-    /// Any entry does a part of a large deletion, and the upgrade is the one that may be repeated.
+    /// Commits entries until the log is upgraded and no large deletion is unfinished. Applying any entry advances such
+    /// a deletion, and `Command::Upgrade` is used because it is safe to repeat.
     pub(crate) async fn commit_upkeep(&self) -> Result<()> {
         while self.needs_entry() {
             self.proposals.run(Command::Upgrade).await?;
