@@ -1,6 +1,19 @@
-//! The keys of Redis' clients. A key is a stream if the image has one of its name, and else it may be a string, which
-//! has the rights of a topic of its name. Invariants: what is asked of a stream never waits for the strings' log; a
-//! change of a string names the record that it has read, and reads again only if it has surely not been made.
+//! The Redis key space: commands on strings, and commands such as DEL and EXPIRE that accept keys of any type.
+//!
+//! A key is a stream if the metadata image has a stream of that name. Otherwise the key may be a string, which is
+//! authorized like a topic of the same name. All strings are records in one hidden log that keeps one record per key
+//! (ADR 030). No protocol can find that log by name.
+//!
+//! # Flow
+//! `values.rs` sets and reads strings, `deadlines.rs` handles TTLs, and `listing.rs` lists and flushes strings. SET and
+//! SET NX are a single conditional append. Any other change of a key is a compare-and-swap: it reads the key from a
+//! leader that a quorum has confirmed, and then names the record that it has read (`delivery/stream/gateway/keyed.rs`).
+//! If another client changed the key in between, the change starts again.
+//!
+//! # Failover
+//! This module keeps no state, and the stream gateway resends requests to the new leader. A change starts again with a
+//! new read only if it has certainly not been applied, so it never takes effect twice. A command on a stream never
+//! waits for the log of strings, and thus does not depend on that log's leader.
 mod deadlines;
 mod listing;
 mod values;
@@ -16,9 +29,9 @@ use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit, Write};
 use crate::delivery::{FoundKey, StreamError, StreamGateway, StreamHandle};
 use crate::queues::{KeyError, Queues};
 
-/// How often a change reads its key, while other clients' changes come between.
+/// How many times a change reads its key and loses the race with other clients before it fails with `Contended`.
 const ATTEMPTS_MAX: usize = 256;
-/// The strings that one command deletes at once.
+/// The maximum number of strings that one command deletes concurrently.
 const DELETED_AT_ONCE: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +58,7 @@ impl Keys {
         Self { access, queues, streams }
     }
 
-    /// The types of those keys that exist, in no order.
+    /// Returns the type of each key that exists (TYPE, EXISTS). The order is unrelated to the order of `keys`.
     pub async fn key_types(&self, caller: &Caller, keys: &[&str]) -> Result<Vec<KeyType>, KeyError> {
         let mut types = Vec::new();
         let mut others = Vec::new();
@@ -60,8 +73,8 @@ impl Keys {
         Ok(types)
     }
 
-    /// Refuses a command for streams if none of its keys is a stream, and one is a string on which the caller has the
-    /// command's right.
+    /// Rejects a stream command with `WrongType` if none of its keys names a log and at least one is a string. Only
+    /// strings on which the caller has `right` count, so the error does not reveal other strings.
     pub async fn refuse_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
         if self.queues.strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
             return Ok(());
@@ -71,8 +84,8 @@ impl Keys {
         if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
     }
 
-    /// As [`Queues::stream_for`], for a command that changes strings too. So the right to write is enough for a key
-    /// that is no stream.
+    /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns
+    /// `None` if the key is not a stream; in that case the right to write is accepted in place of `action`.
     pub fn stream_to_change<A: Action>(
         &self,
         caller: &Caller,
@@ -83,7 +96,8 @@ impl Keys {
             return self.queues.stream_for(caller, action, key);
         }
 
-        // While the cluster watches, a caller with neither right is listed: for `write` if the key may be a string.
+        // In the authorization mode `Watch`, a caller with neither right is served, and the missing right is listed.
+        // That right should be `write` if the key may be a string.
         let has = |operation| self.access.has_rights(caller, operation, &resource(key));
         let may_write = self.access.may(caller, Operation::Write, &resource(key));
         if may_write && (has(Operation::Write) || (self.queues.strings_log().is_some() && !has(A::OPERATION))) {
@@ -93,8 +107,8 @@ impl Keys {
         self.queues.stream_for(caller, action, key)
     }
 
-    /// Deletes the strings among keys that [`Self::stream_to_change`] has passed, and returns their number. A missing
-    /// right spares them all.
+    /// Deletes the strings among `keys` (DEL), and returns how many were deleted. The keys must have passed
+    /// `stream_to_change`. If the caller may not write one of the strings, none is deleted.
     pub async fn delete_strings(&self, caller: &Caller, mut keys: Vec<&str>) -> Result<usize, KeyError> {
         keys.sort_unstable();
         keys.dedup();
@@ -118,7 +132,9 @@ impl Keys {
         Ok(count)
     }
 
-    /// Deletes a string that passes the test, and returns its last record.
+    /// Deletes the string `found` if it passes `test`, and reads the key again whenever another change comes first.
+    /// Returns the deleted record, or `None` if the string is absent, fails the test, or was already gone when the
+    /// request was retried.
     async fn delete_found(
         &self,
         key: &str,
@@ -148,7 +164,8 @@ impl Keys {
         Ok(self.find_strings(&[key], with_value).await?.pop().flatten())
     }
 
-    /// One result for each key, or none at all in a cluster without strings.
+    /// Looks up strings without authorization. Returns an element for each key, or an empty list if the cluster has no
+    /// log of strings yet.
     async fn find_strings(&self, keys: &[&str], with_values: bool) -> Result<Vec<Option<FoundKey>>, StreamError> {
         let Some(log) = self.queues.strings_log() else { return Ok(Vec::new()) };
         Box::pin(self.streams.find_keys(&log, keys, with_values)).await

@@ -1,5 +1,6 @@
-//! How callers name a log and its named cursors, and which rights those need: Kafka's, on the topic and on the cursor's
-//! name as a group.
+//! The handles by which callers address a log and its named cursors, and the rights needed to use them.
+//!
+//! The rights are Kafka's: a log is authorized as a topic, and a cursor also as a consumer group of the same name.
 use std::sync::Arc;
 
 use model::controller::security::{Operation, Resource, Right};
@@ -11,11 +12,11 @@ use sha2::{Digest, Sha256};
 use crate::access::{Guarded, Permit, on_log, on_stream};
 use crate::rpc::streams::{Call, CursorCall};
 
-/// A log as readers and named cursors see it: that of a stream, of a queue, or any other partition.
+/// Identifies a log for reads and named cursors. The log may be a stream, a queue or any other topic partition.
 #[derive(Clone, Debug)]
 pub struct StreamHandle(pub(crate) Arc<Queue>);
 
-/// A cursor of a log, which need not exist.
+/// Identifies a named cursor, such as a Redis consumer group or a JetStream consumer. The cursor need not exist.
 #[derive(Clone, Debug)]
 pub struct NamedCursor {
     pub stream: StreamHandle,
@@ -23,7 +24,8 @@ pub struct NamedCursor {
 }
 
 impl StreamHandle {
-    /// `None` if the topic has no such partition, or holds no records.
+    /// Returns the handle of a topic partition, or `None` if the partition does not exist or the topic is of a kind
+    /// that stores no records.
     pub fn of_partition(image: &Image, topic: &Topic, index: PartitionIndex) -> Option<Self> {
         let plain = Queue::of_partition(topic, index)?;
         Some(Self(image.queue_of_topic(topic.id).cloned().unwrap_or_else(|| Arc::new(plain))))
@@ -33,7 +35,7 @@ impl StreamHandle {
         Self(queue)
     }
 
-    /// Who may do something to a queue may do it to the queue's log.
+    /// Converts a permit for a queue into a permit for the same action on the queue's log, without another check.
     pub fn permit_of<A>(queue: Permit<A, Arc<Queue>>) -> Permit<A, Self> {
         Permit::node(Self(queue.into_inner()))
     }
@@ -43,7 +45,7 @@ impl StreamHandle {
         &self.0.name
     }
 
-    /// For a partition without a queue, one that stands in.
+    /// Returns the metadata of the log's queue or stream. For a plain topic partition, the `Queue` is a placeholder.
     pub fn queue(&self) -> &Arc<Queue> {
         &self.0
     }
@@ -69,7 +71,7 @@ impl Guarded for StreamHandle {
     }
 }
 
-/// Whoever changes a cursor must be allowed to read its log.
+/// Besides the right on the group, describing a cursor needs `Describe` on its log, and any other use needs `Read`.
 impl Guarded for NamedCursor {
     fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         let reading = if operation == Operation::Describe { operation } else { Operation::Read };
@@ -79,7 +81,8 @@ impl Guarded for NamedCursor {
     }
 }
 
-/// Half a SHA-256. Each word comes with its length, so that no two lists of words have the same bytes.
+/// Returns the first 128 bits of a SHA-256 over `words`. Each word is prefixed with its length, so that different lists
+/// never produce the same hash input.
 pub fn digest(words: &[&[u8]]) -> u128 {
     let mut hash = Sha256::new();
     for word in words {

@@ -1,5 +1,7 @@
-//! Pages of records with their ids: read on the leader, packed for the way, and unpacked at the gateway.
-//! Bounded by `PAGE_MAX` records, `PAGE_BYTES` of batches, and the budget of an `Unpacker`.
+//! Pages of records with their stream ids. The leader reads a page and packs it into a response, and the gateway, the
+//! node that the client is connected to, unpacks it.
+//!
+//! A page is limited to `PAGE_MAX` records, `PAGE_BYTES` of batches, and the decompression budget of an `Unpacker`.
 use std::borrow::Cow;
 use std::ops::Range;
 
@@ -16,8 +18,9 @@ use crate::message::unpacker::Unpacker;
 use crate::router::LocalPartition;
 use crate::rpc::streams::{CallError, Outcome, Packed, ReadWatermark};
 
-/// The records of one page, and the bytes of its batches unless the first is larger.
+/// The maximum number of records in a page.
 pub(super) const PAGE_MAX: usize = 4_096;
+/// The maximum size of a page's batches. The first batch is included even if it is larger.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 const _: () = assert!(model::limits::SUBJECT_BYTES_MAX <= wire::nats::LINE_BYTES_MAX);
 
@@ -25,27 +28,28 @@ const _: () = assert!(model::limits::SUBJECT_BYTES_MAX <= wire::nats::LINE_BYTES
 pub struct StreamEntry {
     pub position: Position,
     pub record: Record,
-    /// The batch that holds the record.
+    /// The encoded Kafka batch that contains the record, and possibly other records.
     pub batch: Bytes,
 }
 
 #[derive(Clone, Debug)]
 pub struct Page {
     pub entries: Vec<StreamEntry>,
-    /// The offsets of the span that the page has left out. A reader goes on at their start, even if there are none.
+    /// The offsets of the requested range that this page does not cover. A forward read continues at `rest.start`, even
+    /// if `rest` is empty.
     pub rest: Range<i64>,
-    /// The number of records among them; with compaction or transactions, an upper bound.
+    /// The number of records in `rest`. This is an upper bound for a search, and with compaction or transactions.
     pub left: u64,
-    /// For [`super::StreamGateway::wait`].
+    /// How far the log had advanced at the time of the read. Pass this to `StreamGateway::wait` to wait for more.
     pub seen: ReadWatermark,
 }
 
-/// The result of reading wanted offsets.
+/// The result of reading the records at a list of offsets, up to a byte limit.
 #[derive(Default)]
 pub(crate) struct Fetched {
-    /// Ascending, and without the offsets that have no record.
+    /// The records in offset order. Offsets that have no record are omitted.
     pub(super) entries: Vec<StreamEntry>,
-    /// The first wanted offset that did not fit; `None` if all did.
+    /// The first requested offset that did not fit within the limit, or `None` if all offsets were read.
     pub(super) stopped_at: Option<i64>,
 }
 
@@ -55,7 +59,8 @@ impl StreamEntry {
     }
 }
 
-/// The record's key or else its routing key, if that can be a subject. Otherwise its stream's name and `.kafka`.
+/// Returns the NATS subject of a record: its key if that is a valid subject, otherwise its AMQP routing key if that is
+/// valid, and otherwise the stream's name followed by `.kafka`.
 pub(super) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
     if let Some(key) = record.key.as_deref().and_then(subject::of_key) {
         return key.into();
@@ -66,7 +71,8 @@ pub(super) fn subject_of<'a>(record: &'a Record, stream: &str) -> Cow<'a, str> {
 }
 
 impl RecordFetcher {
-    /// Reads the records at these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    /// Reads and decodes the committed records at the ascending offsets `wanted`, and adds their stream ids. Stops
+    /// after about `bytes_max` bytes, but reads at least one batch.
     pub(super) async fn entries(
         &self,
         local: &LocalPartition,
@@ -92,7 +98,7 @@ impl RecordFetcher {
             }
         }
 
-        // The ids of records that were trimmed or removed during the read are forgotten.
+        // Omit records that were trimmed or removed during the read: the state machine no longer knows their ids.
         let entries = local.raft().partition(|machine| {
             let stream = machine.stream();
             let present = records.into_iter().filter(|(record, ..)| stream.has(record.offset, machine.extent()));
@@ -107,7 +113,8 @@ impl RecordFetcher {
 }
 
 impl Page {
-    /// Puts the ascending records of a leader's page into the reader's order, and leaves `count` of them.
+    /// Keeps the first `count` records in the direction of the read, and returns the others to `rest`. The leader sends
+    /// records in ascending order, so they are reversed first if `backwards` is set.
     pub(super) fn cut(mut self, count: usize, backwards: bool) -> Self {
         if backwards {
             self.entries.reverse();
@@ -119,7 +126,8 @@ impl Page {
         self
     }
 
-    /// The page, and each of its batches once.
+    /// Splits the page into a response and its binary parts, the batches. A batch that several records share is sent
+    /// only once.
     pub(super) fn pack(self) -> (Packed, Vec<Bytes>) {
         let mut parts: Vec<Bytes> = Vec::new();
         let mut records = Vec::with_capacity(self.entries.len());
@@ -139,6 +147,7 @@ impl Page {
         let mut parsed = packed.parsed.into_iter();
         let entries = packed.records.into_iter().filter_map(|(position, part)| {
             let batch = parts.get(part as usize)?.clone();
+            // Parsed records are not serialized, so they are available only if the leader is on this node.
             let record = parsed.next().or_else(|| unpacker.record(&batch, position.offset))?;
             Some(StreamEntry { position, record, batch })
         });

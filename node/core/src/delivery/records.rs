@@ -1,6 +1,8 @@
-//! Reads single records of a log by their offsets, for queues: neighbours in one go, others one by one.
-//! Markers and aborted records count as missing. Invariant: a record of an open transaction never does, because
-//! callers settle missing offsets for good.
+//! Reads individual records of a log by offset, for delivery. Nearby offsets share one scan of the log, and distant
+//! offsets each start a new scan. Transaction markers and aborted records normally count as missing.
+//!
+//! Invariant: a record of an open transaction is never reported as missing, because callers settle missing offsets
+//! permanently.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -12,24 +14,24 @@ use crate::base::Error;
 use crate::log::{Log, Step, StoredBatch, bounds, placed};
 use crate::router::LocalPartition;
 
-/// A scan reads through gaps of up to this many records rather than start again.
+/// A scan reads through a gap of up to this many unwanted records. After a wider gap, a new scan starts.
 const GAP_MAX: i64 = 64;
 
-/// The batches that a read finds.
+/// Selects which batches a read returns, by their transaction state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Visibility {
-    /// Plain and committed batches below the last stable offset: all that a consumer may get.
+    /// Non-transactional and committed batches below the last stable offset, like Kafka's `read_committed`.
     Committed,
-    /// Plain, committed and open batches below the high watermark.
+    /// Non-transactional batches, and those of committed or open transactions, below the high watermark.
     Unaborted,
-    /// Aborted batches too.
+    /// All data batches below the high watermark, including those of aborted transactions.
     Uncommitted,
-    /// Markers too.
+    /// All batches below the high watermark, including transaction markers.
     All,
 }
 
 impl Visibility {
-    /// What the consumers of a named cursor may get.
+    /// Returns the visibility for the consumers of `cursor`. Only a share group can read uncommitted records.
     pub(crate) fn of(cursor: &Cursor) -> Self {
         if cursor.share().is_some_and(|share| share.reads_uncommitted) { Self::Uncommitted } else { Self::Committed }
     }
@@ -46,29 +48,31 @@ impl Visibility {
 
 #[derive(Debug)]
 pub(crate) struct Found {
-    /// By offset: the base offset of its batch, and the batch as clients get it.
+    /// Maps each offset found to the base offset of its batch, and to the batch as clients receive it.
     pub(crate) batches: BTreeMap<i64, (i64, Bytes)>,
-    /// Offsets that the log does not have, or whose batches are not [`Visibility`].
+    /// The requested offsets that are not in the log, or whose batches the read's `Visibility` excludes.
     pub(crate) missing: Vec<i64>,
-    /// Offsets from here on exceeded the byte limit and were not read.
+    /// The first requested offset that was not read because of the byte limit, or `i64::MAX` if all were read.
     pub(crate) upto: i64,
 }
 
-/// As [`Found`], with the batches as the log has them.
+/// The result of a read by offsets, like `Found`, but with the batches in their stored form.
 #[derive(Default)]
 pub(crate) struct Located<'a> {
-    /// Ascending, each with the wanted offsets that it holds.
+    /// The batches in offset order, each with the requested offsets that it contains.
     pub(crate) batches: Vec<(&'a [i64], StoredBatch)>,
     pub(crate) missing: Vec<i64>,
     pub(crate) upto: i64,
 }
 
+/// The progress of one read by offsets, which may take several scans of the log.
 struct Reading<'a> {
     wanted: &'a [i64],
-    /// The index of the next offset in `wanted`.
+    /// The index in `wanted` of the next offset to find.
     at: usize,
     visible: Visibility,
-    /// The scan under way says nothing about the offsets from here on.
+    /// The last stable offset or the high watermark, depending on `visible`. The current scan cannot tell whether
+    /// records from this offset on are missing.
     end: i64,
     bytes: usize,
     bytes_max: usize,
@@ -80,6 +84,7 @@ impl<'a> Reading<'a> {
         Self { wanted, at: 0, visible, end: 0, bytes: 0, bytes_max, found: Located::default() }
     }
 
+    /// Classifies the wanted offsets up to the end of `batch` as found or missing, and tells the scan how to continue.
     fn take(&mut self, batch: StoredBatch) -> Step {
         while self.wanted.get(self.at).is_some_and(|offset| *offset < batch.base_offset) {
             self.miss();
@@ -90,6 +95,7 @@ impl<'a> Reading<'a> {
         }
         let is_visible = self.visible.includes(batch.kind);
         if is_visible && self.bytes > 0 && self.bytes + batch.bytes.len() > self.bytes_max {
+            // The batch does not fit. Mark the read as full, so that no further scan starts.
             self.bytes = self.bytes_max;
             return Step::Stop;
         }
@@ -107,7 +113,7 @@ impl<'a> Reading<'a> {
         if self.is_full() || is_next_far { Step::StopAfter } else { Step::Next }
     }
 
-    /// The last wanted offset that a scan from `from` reaches without a wide gap.
+    /// Returns the last wanted offset that a scan starting at `from` reaches without a gap wider than `GAP_MAX`.
     fn last_near(&self, from: i64) -> i64 {
         let mut runs = self.wanted[self.at..].chunk_by(|earlier, later| later.abs_diff(*earlier) <= GAP_MAX as u64);
         runs.next().and_then(|run| run.last().copied()).unwrap_or(from)
@@ -133,10 +139,11 @@ impl RecordFetcher {
         Self { log }
     }
 
-    /// Reads the committed batches that hold these ascending offsets: about `bytes_max` bytes, and at least one batch.
+    /// Reads the committed batches that contain the ascending offsets `wanted`. Stops after about `bytes_max` bytes,
+    /// but reads at least one batch.
     ///
     /// # Errors
-    /// The log cannot be read, possibly only for the moment; or the read reaches the last stable offset.
+    /// Fails if the log cannot be read, which may be temporary, or if the read reaches the last stable offset.
     pub(crate) async fn records(
         &self,
         local: &LocalPartition,
@@ -146,7 +153,7 @@ impl RecordFetcher {
         self.records_among(Visibility::Committed, local, wanted, bytes_max).await
     }
 
-    /// As [`Self::records`], for a caller that also needs batches which no consumer may get.
+    /// Reads like `records`, but lets the caller include uncommitted batches or transaction markers through `visible`.
     pub(crate) async fn records_among(
         &self,
         visible: Visibility,
@@ -163,7 +170,7 @@ impl RecordFetcher {
         Ok(Found { batches, missing: located.missing, upto: located.upto })
     }
 
-    /// As [`Self::records_among`], without a copy.
+    /// Reads like `records_among`, but returns the batches as stored, without copying them into the form for clients.
     pub(crate) async fn stored_batches<'a>(
         &self,
         visible: Visibility,
@@ -192,7 +199,7 @@ impl RecordFetcher {
             let near = from..reading.last_near(from).saturating_add(1);
             let scan = self.log.scan_offsets(local, near, bounds.applied, bytes_max, |batch| reading.take(batch));
             let resume = match scan.await {
-                // The next round misses the records that were deleted during the scan.
+                // The log was trimmed during the scan. The next iteration reports the deleted records as missing.
                 Err(Error::OffsetOutOfRange { log_start, .. }) if from < log_start => continue,
                 scanned => scanned?,
             };
@@ -215,7 +222,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads offsets 0 to 5 of a log with one record in each batch. Returns those found, and those missing.
+    /// Reads offsets 0 to 5 of a log with one record per batch. Returns the offsets found and the offsets missing.
     fn read(visible: Visibility, end: i64) -> (Vec<i64>, Vec<i64>) {
         use BatchKind::{Aborted, Data, Marker, Open};
         let wanted = [0, 1, 2, 3, 4, 5];

@@ -1,11 +1,14 @@
-//! Reads and changes the deadline of a key, be it a string or a stream.
-//! Invariant: a condition is judged on the deadline that the renewal then names.
+//! Reads and changes the TTL of a Redis key, which may be a string or a stream (TTL, EXPIRE, PERSIST).
+//!
+//! Invariant: a renewal names the deadline against which its conditions were checked, and fails if that deadline has
+//! changed.
 use super::{ATTEMPTS_MAX, Keys};
 use crate::access::{Caller, Delete, Describe, Permit, Write};
 use crate::delivery::{Lifetime, StreamHandle};
 use crate::queues::KeyError;
 
-/// The conditions of a new deadline, which must all hold. A key without a deadline lives longest.
+/// The options NX, XX, GT and LT of EXPIRE, in the order of the fields. Every condition that is set must hold. A key
+/// without a TTL counts as expiring later than any deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExpireIf {
     pub has_none: bool,
@@ -15,7 +18,8 @@ pub struct ExpireIf {
 }
 
 impl ExpireIf {
-    /// Compares durations, since the clocks of the gateway and the leader may differ.
+    /// Returns whether `ttl_ms` may replace the lifetime `seen`. Compares durations rather than points in time, because
+    /// the clocks of the gateway and the leader may differ.
     fn holds(self, seen: Lifetime, ttl_ms: Option<i64>) -> bool {
         let new_ms = ttl_ms.unwrap_or(i64::MAX);
         match seen.left_ms {
@@ -28,7 +32,7 @@ impl ExpireIf {
 }
 
 impl Keys {
-    /// `None` if the key does not exist.
+    /// Returns how long a key has left to live (TTL), or `None` if the key does not exist.
     pub async fn key_lifetime(&self, caller: &Caller, key: &str) -> Result<Option<Lifetime>, KeyError> {
         let stream = self.queues.stream_for(caller, Describe, key)?;
         Ok(match stream {
@@ -37,8 +41,8 @@ impl Keys {
         })
     }
 
-    /// Gives a key a TTL, or with `None` takes it away. One that is over already deletes the key. False if the key does
-    /// not exist, or a condition does not hold.
+    /// Sets the TTL of a key (EXPIRE), or removes the TTL if `ttl_ms` is `None` (PERSIST). A TTL of zero or less
+    /// deletes the key. Returns false if the key does not exist or a condition does not hold.
     pub async fn expire_key(
         &self,
         caller: &Caller,
@@ -46,7 +50,8 @@ impl Keys {
         ttl_ms: Option<i64>,
         conditions: ExpireIf,
     ) -> Result<bool, KeyError> {
-        // Whoever may describe a stream learns that it has no deadline to take away.
+        // PERSIST on a stream without a TTL changes nothing, so `Describe` is enough here. `expire_stream` requires
+        // `Delete` before it makes a change.
         let stream = match ttl_ms {
             Some(_) => self.stream_to_change(caller, Delete, key)?.map(Permit::into_inner),
             None => self.stream_to_change(caller, Describe, key)?.map(Permit::into_inner),
@@ -67,7 +72,8 @@ impl Keys {
         Err(KeyError::Contended)
     }
 
-    /// `None` if another change came first.
+    /// Makes one attempt to change a stream's TTL. Returns whether the stream was changed, or `None` if another change
+    /// came first and the caller should try again.
     async fn expire_stream(
         &self,
         caller: &Caller,
@@ -88,14 +94,16 @@ impl Keys {
         }
 
         let is_renewed = self.streams.renew_stream(&stream, seen, ttl_ms).await?;
-        // An expiry has no caller, so the audit log names the one that begins a TTL. Renewals would flood it.
+        // The eventual expiry has no caller, so the audit log records the caller that first sets a TTL. Renewals are
+        // not recorded, because they would flood the audit log.
         if let Some(ttl_ms) = ttl_ms.filter(|_| is_renewed && seen.at_ms.is_none()) {
             self.access.note_change(caller, format_args!("PEXPIRE {} {ttl_ms}", stream.name()));
         }
         Ok(is_renewed.then_some(true))
     }
 
-    /// `None` if another change came first.
+    /// Makes one attempt to change a string's TTL. Returns whether the string was changed, or `None` if another change
+    /// came first and the caller should try again.
     async fn expire_string(
         &self,
         caller: &Caller,

@@ -1,5 +1,6 @@
-//! Lists, counts and flushes Redis' strings, by walking their log in pages.
-//! A string that is set meanwhile moves to the log's end, so a walk may meet it twice.
+//! Lists, counts and flushes Redis strings (SCAN, DBSIZE, FLUSHDB) by reading their log page by page.
+//!
+//! A string that is set during a listing moves to the end of the log, so the listing may return its key twice.
 use model::controller::security::{Authorization, Operation};
 
 use super::{Keys, resource};
@@ -7,18 +8,18 @@ use crate::access::{Caller, Permit, Read, Write};
 use crate::delivery::{RangeBound, ReadRange, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 use crate::queues::KeyError;
 
-/// Enough records for a walk to catch up with the writers.
+/// The number of records per read, large enough for a listing to catch up with concurrent writers.
 const PAGE_RECORDS: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub struct KeyPage {
     pub keys: Vec<String>,
-    /// The offset at which the next page begins, which is never 0; `None` after the last.
+    /// The offset at which the next page begins, or `None` on the last page. It is never 0, which ends a SCAN.
     pub next: Option<i64>,
 }
 
 impl Keys {
-    /// The strings from an offset on that the caller may describe.
+    /// Returns one page of string keys, starting at the log offset `from`. Omits keys that the caller may not describe.
     pub async fn list_strings(&self, caller: &Caller, from: i64) -> Result<KeyPage, KeyError> {
         let Some(log) = self.queues.strings_log() else { return Ok(KeyPage::default()) };
         let mut page = Box::pin(self.key_page(&log, from)).await?;
@@ -29,6 +30,7 @@ impl Keys {
     /// The number of strings that the caller may describe.
     pub async fn count_strings(&self, caller: &Caller) -> Result<usize, KeyError> {
         let Some(log) = self.queues.strings_log() else { return Ok(0) };
+        // Unless authorization is enforced, every key is visible, and the log has exactly one record per key.
         if self.access.switches().authorization != Authorization::Closed {
             return Ok(self.streams.describe(&Permit::node(log)).await?.length as usize);
         }
@@ -43,7 +45,8 @@ impl Keys {
         Ok(count)
     }
 
-    /// Deletes all strings that were set before the call, or none if the caller may not write one of them.
+    /// Deletes all strings that were set before this call (FLUSHDB). If the caller may not write one of the strings,
+    /// none is deleted.
     pub async fn flush_strings(&self, caller: &Caller) -> Result<(), KeyError> {
         let Some(log) = self.queues.strings_log() else { return Ok(()) };
         let end = self.streams.describe(&Permit::node(log.clone())).await?.next;
@@ -66,7 +69,7 @@ impl Keys {
         let span = |from| ReadRange { confirmed: true, ..ReadRange::tail(RangeBound::Offset(from), PAGE_RECORDS) };
         let mut page = self.streams.read(&log, span(from)).await?;
         let mut entries = std::mem::take(&mut page.entries);
-        // A string that was set during the read of the last page lies behind it.
+        // A string that was set while the last page was being read has moved beyond that page, so read once more.
         if page.left == 0 {
             page = self.streams.read(&log, span(page.rest.end)).await?;
             entries.append(&mut page.entries);

@@ -1,6 +1,7 @@
-//! Sets, reads and conditionally deletes Redis' strings.
-//! Invariants: apply judges every condition; a write carries a drawn deduplication key, so its resend gets the first
-//! answer or none; no write replaces a stream.
+//! Sets, reads and conditionally deletes Redis strings (SET, GET, GETDEL).
+//!
+//! Invariants: the state machine checks the condition of every write when it applies the write. Each write carries a
+//! random deduplication key, so a resend gets the result of the first attempt or no result. No write replaces a stream.
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::limits::{STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX};
@@ -11,14 +12,14 @@ use crate::access::{Caller, Permit, Read, Write};
 use crate::delivery::{FoundKey, NewEntry, StreamError, StreamHandle, digest};
 use crate::queues::KeyError;
 
-/// What a string must be for a change to be made.
+/// The condition that a string's current value must meet for a change to be made, such as NX or XX of SET.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueTest<'a> {
     Always,
     Absent,
     Present,
     Equal(&'a [u8]),
-    /// An absent string passes.
+    /// The string must have a different value, or not exist.
     Unequal(&'a [u8]),
 }
 
@@ -27,7 +28,7 @@ pub struct NewString<'a> {
     pub key: &'a str,
     pub value: &'a [u8],
     pub test: ValueTest<'a>,
-    /// One that is over already deletes the string.
+    /// The string's time to live. A TTL of zero or less deletes the string instead of setting it.
     pub ttl: Option<Ttl>,
     pub wants_previous: bool,
 }
@@ -35,11 +36,11 @@ pub struct NewString<'a> {
 #[derive(Debug)]
 pub struct SetOutcome {
     pub is_set: bool,
-    /// Only if it was wanted.
+    /// The value before the command, if the string existed and `wants_previous` was set (SET with GET).
     pub previous: Option<Bytes>,
 }
 
-/// Ends with whether the string was set.
+/// A queued write, which resolves to true if the string was set and to false if its condition did not hold.
 type Setting = BoxFuture<'static, Result<bool, KeyError>>;
 
 impl ValueTest<'_> {
@@ -70,7 +71,7 @@ impl Keys {
         Ok(self.read_string(key).await?.map(|found| found.value))
     }
 
-    /// Deletes the string if it passes the test, and returns its value.
+    /// Deletes a string if it passes `test` (GETDEL). Returns the deleted value, or `None` if nothing was deleted.
     pub async fn take_string(
         &self,
         caller: &Caller,
@@ -83,8 +84,9 @@ impl Keys {
         Ok(self.delete_found(key, found, test).await?.map(|deleted| deleted.value))
     }
 
-    /// Queues a write that needs no read before it returns, so that writes keep their order and share commits. Any
-    /// other gives `None`, and needs [`Self::set_string`].
+    /// Starts a SET that needs no prior read. The write is queued before this method returns, so pipelined writes keep
+    /// their order and share commits. Returns `None` if the write needs a read, or if the log of strings does not exist
+    /// yet; the caller must then use `set_string`.
     pub fn begin_set(&self, caller: &Caller, new: &NewString<'_>) -> Result<Option<Setting>, KeyError> {
         self.authorize_key(caller, Write, new.key)?;
         if new.reads_value() {
@@ -111,6 +113,7 @@ impl Keys {
         for _ in 0..ATTEMPTS_MAX {
             let found = self.find_string(new.key, new.reads_value()).await?;
             if found.is_none() && self.is_log(new.key) {
+                // SET NX only reports that the key is taken. Any other SET would read or replace the stream.
                 let is_only_taken = new.test == ValueTest::Absent && !new.wants_previous;
                 return if is_only_taken {
                     Ok(SetOutcome { is_set: false, previous: None })
@@ -128,7 +131,7 @@ impl Keys {
         Err(KeyError::Contended)
     }
 
-    /// A string with its value, for a command that only strings have.
+    /// Reads a string with its value. Fails with `WrongType` if there is no such string and the key names a log.
     async fn read_string(&self, key: &str) -> Result<Option<FoundKey>, KeyError> {
         match self.find_string(key, true).await? {
             None if self.is_log(key) => Err(KeyError::WrongType),
@@ -136,7 +139,8 @@ impl Keys {
         }
     }
 
-    /// False if the key has changed since it was read.
+    /// Replaces the record `found` with `new`; `None` means that the key must not exist. Returns false if the key has
+    /// changed since it was read.
     async fn replace_string(
         &self,
         caller: &Caller,
@@ -152,7 +156,8 @@ impl Keys {
         setting.await
     }
 
-    /// `key_end` is the offset after the record that the key must have, or 0 if it must have none.
+    /// Queues the append that sets a string. `key_end` is its condition: the offset after the record that the key must
+    /// currently have, 0 if the key must not exist, or `None` for an unconditional write.
     fn append_string(
         &self,
         caller: &Caller,
@@ -181,7 +186,8 @@ impl Keys {
     }
 }
 
-/// What the error of an append means for its string.
+/// Interprets the error of a string's append. Returns true for a duplicate, because an earlier attempt has set the
+/// string, and false if the append's condition did not hold.
 fn is_set_despite(error: StreamError) -> Result<bool, KeyError> {
     use UnmetCondition::{BytesMax, Duplicate, KeysMax, Unexpected};
     match error {

@@ -1,5 +1,6 @@
-//! The gateway's side of streams: appending, reading, waiting and trimming, through any node.
-//! Invariant: a call is repeated, with later leaders too, until one answers or `LEADER_TIMEOUT` is over.
+//! Appends to, reads, waits for and trims streams on the gateway, the node that the client is connected to.
+//!
+//! Invariant: a request is retried, across leader changes, until a leader responds or `LEADER_TIMEOUT` passes.
 mod deletion;
 mod expiry;
 pub(crate) mod keyed;
@@ -33,16 +34,16 @@ use crate::message::{PROPERTIES, marked, without_foreign_user_ids};
 use crate::rpc::queues::{Request, Response};
 use crate::rpc::streams::{Call, CallError, Outcome};
 
-/// How long one leader has for a call, before the gateway looks for the leader again.
+/// How long the gateway waits for a response before it looks up the leader again and retries.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
-/// Ids in one call that must look each of them up in the log.
+/// The maximum number of ids or keys in a request for which the leader must look up each one in the log.
 pub(crate) const LOOKUPS_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum StreamError {
     #[error("the stream was deleted")]
     Deleted,
-    /// Nothing has changed.
+    /// The request was rejected and has changed nothing.
     #[error(transparent)]
     Refused(#[from] StreamRefusal),
     #[error(transparent)]
@@ -53,27 +54,28 @@ pub enum StreamError {
     Forbidden(#[from] Forbidden),
     #[error(transparent)]
     Rules(#[from] RulesError),
-    /// A record does not fit the configs of its topic.
+    /// A record violates the configuration of its topic.
     #[error(transparent)]
     Invalid(#[from] InvalidBatch),
     #[error(transparent)]
     NotPulled(#[from] PullError),
-    /// A limit of the queue or of the node refuses; nothing has changed.
+    /// The request exceeds a limit of the queue or of the node, and has changed nothing.
     #[error("{0}")]
     Limit(String),
-    /// A change may have been made.
+    /// The outcome is unknown: the request may have taken effect.
     #[error("the stream is unavailable: {0}")]
     Unavailable(String),
 }
 
-/// A record to append.
+/// A record to append to a stream.
 pub struct NewEntry<'a> {
     pub writer: &'a Caller,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
     pub id: WantedId,
-    /// A record with the same words, appended shortly before, makes this one a duplicate, which gets that record's id.
+    /// The parts of a deduplication key. If a recently appended record has the same key, the new record is a duplicate
+    /// and gets the id of the earlier record.
     pub once: Option<&'a [&'a [u8]]>,
 }
 
@@ -96,8 +98,10 @@ impl StreamGateway {
         &self.0.context
     }
 
-    /// Appends a record, and returns its position once a majority has it. Records are queued in the order of the calls.
-    /// Dropping the future takes nothing back.
+    /// Appends a record (XADD, JetStream publish). The future yields the record's position once it is committed.
+    ///
+    /// The record is queued before this method returns, so records keep the order of the calls. Dropping the future
+    /// does not cancel the append.
     pub fn append(
         &self,
         stream: &Permit<Write, StreamHandle>,
@@ -113,12 +117,13 @@ impl StreamGateway {
         self.check_disks(stream)?;
         let queue = stream.queue().clone();
 
-        // A stream of subjects rounds start times up. So it rounds its records' times up too, or a reader would miss a
-        // record that follows its start time within the same ms.
+        // JetStream, which appends with `NextIf`, rounds start times up to whole milliseconds. Record times are rounded
+        // up too, or a consumer would miss a record written just after its start time.
         let time_ms = self.context().clock().stamp_ms() + i64::from(matches!(entry.id, WantedId::NextIf(_)));
         let mut batch = marked(BatchBuilder::new(Compression::None));
         batch.push_with_headers(time_ms, entry.key, entry.value, entry.headers);
         let mut batch = batch.build().map_err(InvalidBatch::Format)?;
+        // AMQP consumers trust the `user_id` property, so an ordinary writer may not name another user in it.
         if entry.headers.iter().any(|(name, _)| *name == PROPERTIES)
             && let Some(user) = self.context().cluster().access().only_user_id(entry.writer)
         {
@@ -130,6 +135,7 @@ impl StreamGateway {
         }
 
         let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
+        // Below storage level 5, an append cannot carry a trim.
         let id =
             if self.context().image.borrow().require(Level::V5).is_ok() { entry.id } else { entry.id.without_trim() };
         let appended = self.0.queues.publish(queue, Message { batch, options, unconfirmed: false }, Some(id));
@@ -149,12 +155,13 @@ impl StreamGateway {
         }))
     }
 
-    /// Refuses what the kind of the log forbids, by this node's image.
+    /// Rejects an operation that this kind of log does not allow, according to the local metadata image.
     pub fn check_kind(&self, stream: &StreamHandle, operation: LogOperation) -> Result<(), StreamError> {
         Ok(self.context().image.borrow().check_kind(stream.queue(), operation)?)
     }
 
-    /// A leader's refusal for lack of space looks like an unknown outcome, so the gateway refuses first.
+    /// Rejects a write if the stream's leader, or a majority of all nodes, has a disk alarm. The gateway checks first
+    /// because the leader's own rejection would look like an unknown outcome.
     fn check_disks(&self, stream: &StreamHandle) -> Result<(), StreamError> {
         let alarms = self.context().disk_alarms();
         let are_most = alarms.len() * 2 > self.context().image.borrow().nodes.len();
@@ -182,8 +189,8 @@ impl StreamGateway {
         }
     }
 
-    /// One page of those records of a span whose subject matches the pattern. It is empty only if none does. Pages may
-    /// be longer than the span's count.
+    /// Returns one page of the records in `span` whose subject matches `pattern`. The page is empty only if no record
+    /// matches, and may hold more than `span.count` records.
     pub async fn search(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -199,7 +206,8 @@ impl StreamGateway {
         }
     }
 
-    /// One step of [`Self::search`]. The page may be empty, though more are left.
+    /// Sends a single search request. The leader limits its work per request, so the page may be empty although the
+    /// rest of `span` has matches.
     pub(crate) async fn search_once(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -209,7 +217,8 @@ impl StreamGateway {
         Ok(self.page(stream, Call::Search(span, pattern.to_owned())).await?.cut(usize::MAX, span.backwards))
     }
 
-    /// Counts the subjects that match one of the patterns, in a part of `span`.
+    /// Counts the records of each subject that matches one of `patterns`, in a prefix of `span`. The caller continues
+    /// with the `rest` of the result.
     pub(crate) async fn count_subjects(
         &self,
         stream: &Permit<Read, StreamHandle>,
@@ -223,7 +232,7 @@ impl StreamGateway {
             };
         }
 
-        // A leader at storage level 4 may not know that call, so there the gateway reads the records.
+        // At storage level 4 the leader may not know `Call::Subjects`, so the gateway reads and counts the records.
         let searched = if let [only] = patterns { only } else { subject::REST };
         let page = self.search(stream, ReadRange::tail(RangeBound::START, PAGE_MAX).within(&span), searched).await?;
         let mut counts = SubjectCounts::default();
@@ -240,21 +249,24 @@ impl StreamGateway {
         Ok(counts)
     }
 
-    /// One page of a span. It is empty only if the span has no record.
+    /// Reads one page of up to `span.count` records (XRANGE, XREAD). Unless that count is 0, the page is empty only if
+    /// `span` has no records.
     pub async fn read(&self, stream: &Permit<Read, StreamHandle>, mut span: ReadRange) -> Result<Page, StreamError> {
         let count = span.count;
         let mut page = self.page(stream, Call::Read(span)).await?;
-        // The first call has fixed the span's end, so whatever comes later must still wake the reader.
+        // The first request fixes the end of the range. Keep its watermark, so that a record appended during the
+        // following requests still ends the caller's next wait.
         let seen = page.seen;
         while page.entries.is_empty() && page.left > 0 && count > 0 {
-            // Compaction or a transaction has left a gap, which may be wide.
+            // Compaction or a transaction has left a gap in the offsets. The gap may be wide, so request full pages.
             span = ReadRange { count: PAGE_MAX, ..span.within(&page.rest) };
             page = self.page(stream, Call::Read(span)).await?;
         }
         Ok(Page { seen, ..page }.cut(count, span.backwards))
     }
 
-    /// The records at the first of these positions, at least one; `None` for each that is gone.
+    /// Reads the records for a prefix of `wanted` that ascends and fits into one page. Returns an element for each
+    /// position in that prefix, at least one; `None` means that the record no longer exists.
     pub async fn fetch(
         &self,
         cursor: &Permit<Read, NamedCursor>,
@@ -269,11 +281,13 @@ impl StreamGateway {
         Ok(read.map(|offset| entries.next_if(|entry| entry.position.offset == offset)).collect())
     }
 
-    /// Waits until the log has grown since a read has seen it, through any elections. Writes nothing; cancel safe.
+    /// Waits until the log has grown past `seen`, the watermark of an earlier read (XREAD BLOCK). The wait survives
+    /// elections, writes nothing to the log, and is cancel safe.
     pub async fn wait(&self, stream: &Permit<Read, StreamHandle>, seen: ReadWatermark) -> Result<(), StreamError> {
         self.wait_for(stream, Call::Wait { cursor: None, seen }).await
     }
 
+    /// Repeats the long poll `call` until the leader reports a wake-up or a definite error occurs.
     pub(crate) async fn wait_for(&self, stream: &StreamHandle, call: Call) -> Result<(), StreamError> {
         loop {
             match self.call(stream, call.clone()).await {
@@ -283,13 +297,13 @@ impl StreamGateway {
         }
     }
 
-    /// Deletes the oldest records, whatever cursors have read, and returns their number.
+    /// Deletes the oldest records (XTRIM), even if cursors have not read them. Returns the number deleted.
     pub async fn trim(&self, stream: &Permit<Delete, StreamHandle>, trim: TrimRequest) -> Result<u64, StreamError> {
         self.check_kind(stream, LogOperation::RedisTrim)?;
         self.erase_oldest(stream, trim).await
     }
 
-    /// As [`Self::trim`], for a caller that has judged the kind of the log.
+    /// Trims like `trim`, for a caller that has already checked that this kind of log allows the deletion.
     pub async fn erase_oldest(
         &self,
         stream: &Permit<Delete, StreamHandle>,
@@ -298,7 +312,8 @@ impl StreamGateway {
         self.change(stream, Call::Trim(trim)).await
     }
 
-    /// Removes single records, and returns how many there were. Kafka's clients see them until the log start passes.
+    /// Removes records by id (XDEL), and returns how many existed. Kafka clients can still see the records until the
+    /// log start passes them.
     pub async fn remove(&self, stream: &Permit<Delete, StreamHandle>, ids: &[Id]) -> Result<u64, StreamError> {
         self.check_kind(stream, LogOperation::RedisTrim)?;
         let mut removed = 0;
@@ -308,7 +323,8 @@ impl StreamGateway {
         Ok(removed)
     }
 
-    /// As [`Self::remove`], for up to a page of records that were read by a room that has judged the kind of the log.
+    /// Removes up to one page of records by position, and returns how many existed. The caller must have read the
+    /// records, and checked that this kind of log allows their removal.
     pub(crate) async fn erase(
         &self,
         stream: &Permit<Delete, StreamHandle>,
@@ -317,6 +333,7 @@ impl StreamGateway {
         self.change(stream, Call::Erase(records)).await
     }
 
+    /// Sets the stream's last id and its counters (XSETID).
     pub async fn set_last(
         &self,
         stream: &Permit<Write, StreamHandle>,
@@ -326,7 +343,7 @@ impl StreamGateway {
         self.change(stream, Call::SetLast(last)).await.map(drop)
     }
 
-    /// Takes one step of filling a stream from a backup. `step` is an encoded [`LoadStep`](crate::delivery::LoadStep).
+    /// Performs one step of restoring a stream from a backup. `step` is an encoded `LoadStep`.
     pub async fn load(&self, stream: &Permit<Write, StreamHandle>, step: Bytes) -> Result<(), StreamError> {
         self.context().image.borrow().require(Level::V5)?;
         self.check_disks(stream)?;
@@ -340,7 +357,8 @@ impl StreamGateway {
         }
     }
 
-    /// If the call had to be repeated, the count may leave out what the first attempt changed.
+    /// Sends a request that changes the log, and returns the number of items changed. After a retry, that number may
+    /// omit what an earlier attempt changed.
     pub(crate) async fn change(&self, stream: &StreamHandle, call: Call) -> Result<u64, StreamError> {
         match self.call(stream, call).await?.0 {
             Outcome::Changed(count) => Ok(count),
@@ -348,6 +366,8 @@ impl StreamGateway {
         }
     }
 
+    /// Sends `call` to the stream's leader, with retries. Returns the outcome and the binary parts of the response,
+    /// such as record batches.
     pub(crate) fn call(
         &self,
         stream: &StreamHandle,
@@ -365,7 +385,8 @@ impl StreamGateway {
         self.request_counting(stream, request, parts, &mut 0).await
     }
 
-    /// Counts in `attempts` how often the request is sent.
+    /// Sends `request` to the current leader until a leader responds or `LEADER_TIMEOUT` passes. Increments `attempts`
+    /// for each send, so that the caller can tell whether the request may have run twice.
     async fn request_counting(
         &self,
         stream: &StreamHandle,
@@ -383,12 +404,14 @@ impl StreamGateway {
         while Instant::now() < until {
             if let Some(leader) = self.context().router.leader(stream.group()).node {
                 *attempts += 1;
-                let answer = self.context().send_request(leader, stream.group(), request.clone(), parts.clone());
-                match timeout(ATTEMPT_TIMEOUT, answer).await {
+                let response = self.context().send_request(leader, stream.group(), request.clone(), parts.clone());
+                match timeout(ATTEMPT_TIMEOUT, response).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}
                         CallError::Refused(refusal) => {
+                            // The leader rejects a Redis group command on a cursor with leases with `Exists`. The check
+                            // of the log's kind gives the client a more helpful error.
                             if refusal == StreamRefusal::Exists && matches!(request, Request::Stream(Call::Cursor(..)))
                             {
                                 self.check_kind(stream, LogOperation::RedisUseConsumer)?;
@@ -407,6 +430,7 @@ impl StreamGateway {
             sleep(pauses.take()).await;
         }
 
+        // A deleted stream has no leader either, and the local metadata image may not show the deletion yet.
         match self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await {
             true => Err(StreamError::Deleted),
             false => {

@@ -1,4 +1,6 @@
-//! The leader's side of a stream: reads, trims and expires its records.
+//! Defines `StreamLeader`, which reads, trims and expires the records of a log that this node leads.
+//!
+//! Invariant: its in-memory state only saves work, so losing that state in a failover changes no result.
 mod counters;
 mod delete_markers;
 mod deletion;
@@ -20,7 +22,7 @@ use super::gateway::StreamGateway;
 use crate::delivery::served_log::ServedLog;
 use crate::delivery::subject_index::SubjectIndex;
 
-/// The positions that a leader keeps of the pages that it has sent.
+/// The maximum number of page ends in an `OffsetCache`. When the limit is reached, all are forgotten.
 const PAGE_ENDS_MAX: usize = 256;
 
 /// Serves the stream requests for one log while this node leads the log.
@@ -30,16 +32,17 @@ pub(crate) struct StreamLeader {
     /// Appends delete markers by the same path as the records of clients.
     gateway: StreamGateway,
     cache: Mutex<OffsetCache>,
-    /// Held from the choice of delete markers until their records are removed.
+    /// Serializes expiry by TTL and by age. The lock is held from choosing the delete markers until the expiring
+    /// records are removed.
     expiring: tokio::sync::Mutex<()>,
 }
 
-/// Offsets that save the leader a search of the log. The next leader can do without them.
+/// Offsets that save the leader from searching the log. They are not replicated; a new leader starts without them.
 #[derive(Default)]
 struct OffsetCache {
-    /// The offsets of the records that pages have ended with, where their readers go on.
+    /// The id and offset of the last record of recently sent pages. A client usually continues after such an id.
     ends: BTreeMap<Id, i64>,
-    /// The records that are left below this offset never expire.
+    /// Expiry by age resumes at this offset. All records that remain below it are marked as never expiring.
     aged_below: i64,
 }
 

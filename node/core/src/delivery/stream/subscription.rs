@@ -1,6 +1,8 @@
-//! Pushes a log's records to a consumer that keeps no cursor. The position lives only here, at the gateway, and a
-//! settlement only returns credit. Bounded: one page beyond the consumer's channel.
-//! Invariant: the consumer gets each retained offset once and in order, whichever node leads.
+//! Pushes the records of a stream to an AMQP consumer, which has no cursor. The consumer's position exists only in the
+//! gateway's memory, and an acknowledgement only returns credit. A subscription buffers at most one page in addition to
+//! the consumer's event channel.
+//!
+//! Invariant: the consumer receives each retained offset once and in order, even across leader changes.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,14 +21,15 @@ use crate::delivery::{
     StreamHandle, Subscription,
 };
 
-/// The records that a reader asks for at once, unless its credit is greater.
+/// The number of records that a subscription requests per read, unless its credit limit is higher.
 const READ_AHEAD: u32 = 256;
-/// A larger record stays in its batch, since copies of compressed records could fill the memory.
+/// The largest record that is copied into a batch of its own. A larger record is delivered in its original batch,
+/// because decompressed copies could exhaust memory.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Clone, Debug)]
 pub struct StreamSubscriptionSpec {
-    /// How many unsettled messages the reader may hold.
+    /// The maximum number of unacknowledged messages that the consumer may hold (its prefetch count).
     pub credit: u32,
     pub start: SubscriptionStart,
     pub filter: Option<HeaderFilter>,
@@ -34,20 +37,20 @@ pub struct StreamSubscriptionSpec {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubscriptionStart {
-    /// An offset beyond the log's end is waited for.
+    /// Starts at this offset. If the log has not reached the offset yet, the subscription waits for it.
     Offset(i64),
-    /// The first record of this time or later, in ms since 1970; the log's end if there is none.
+    /// Starts at the first record at or after this Unix time in milliseconds, or at the log end if there is none.
     TimeMs(i64),
     LastBatch,
     End,
 }
 
-/// Passes the records whose header `name` has one of `values`.
+/// Selects the records whose header `name` has one of `values`.
 #[derive(Clone, Debug)]
 pub struct HeaderFilter {
     pub name: &'static str,
     pub values: Vec<Bytes>,
-    /// Records without a value in that header pass too.
+    /// Whether records that have no value for the header are selected too.
     pub passes_absent: bool,
 }
 
@@ -70,8 +73,9 @@ struct StreamSubscription {
 }
 
 impl StreamGateway {
-    /// Starts a reader that receives through `events`. Its start is fixed when this returns, so it gets whatever is
-    /// appended afterwards. It is cancelled when the stream is deleted.
+    /// Subscribes a consumer to a stream, and delivers the records through `events`. The start offset is fixed before
+    /// this method returns, so the consumer misses no record that is appended afterward. Deleting the stream cancels
+    /// the subscription.
     pub async fn subscribe(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
@@ -101,7 +105,8 @@ impl StreamGateway {
         Ok(Subscription::of_stream(Arc::clone(queue), grant))
     }
 
-    /// One page, from a leader that has asked its quorum, within the time that a queue's client waits.
+    /// Reads one page from a leader that has confirmed its leadership with a quorum. Fails after `REQUEST_TIMEOUT`,
+    /// like other requests of a queue's client.
     pub async fn read_confirmed(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
@@ -124,7 +129,8 @@ impl StreamSubscription {
         let ended = tokio::select! {
             biased;
             () = async { drop(credit.wait_for(|credit| credit.is_retired).await) } => Ok(()),
-            // A topic that is older than its stream stays readable.
+            // A topic that existed before its stream stays readable when the stream is deleted, so reads alone would
+            // not notice the deletion.
             true = context.deleted(&queue) => Err(StreamError::Deleted),
             ended = self.deliver() => ended,
         };
@@ -134,7 +140,7 @@ impl StreamSubscription {
         }
     }
 
-    /// Returns once the consumer has gone.
+    /// Reads and sends records until the consumer is gone (`Ok`) or a read fails permanently.
     async fn deliver(&mut self) -> Result<(), StreamError> {
         loop {
             let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
@@ -144,7 +150,8 @@ impl StreamSubscription {
                 page => page?,
             };
 
-            // A leader whose log ends before `next` answers from its own end.
+            // A leader whose log ends before `next` reads from its own end, so skip earlier records and never move
+            // `next` backward.
             let messages = entries.into_iter().filter(|entry| self.wants(entry)).map(delivered).collect();
             self.next = self.next.max(rest.start);
             if self.send(messages).await.is_none() {
@@ -154,7 +161,7 @@ impl StreamSubscription {
             if rest.is_empty() {
                 self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
             } else {
-                // A filter may pass nothing of many cached pages.
+                // A filter may reject many cached pages in a row, in which case nothing else in this loop yields.
                 tokio::task::yield_now().await;
             }
         }
@@ -164,7 +171,7 @@ impl StreamSubscription {
         entry.position.offset >= self.next && self.filter.as_ref().is_none_or(|filter| filter.passes(&entry.record))
     }
 
-    /// Sends the messages as credit allows. `None` if the consumer has gone.
+    /// Sends the messages to the consumer, waiting for credit as needed. Returns `None` if the consumer is gone.
     async fn send(&mut self, messages: Vec<Delivered>) -> Option<()> {
         let mut waiting = messages.into_iter();
         while waiting.len() > 0 {
@@ -184,7 +191,8 @@ fn delivered(entry: StreamEntry) -> Delivered {
     Delivered { offset: entry.position.offset, failures: 0, redelivered: false, record: own.unwrap_or(entry.batch) }
 }
 
-/// A batch of one small record. A consumer decodes the batch of each delivery, which takes long for thousands.
+/// Copies a small record into a batch of its own. Returns `None` if the record is too large or cannot be encoded. The
+/// protocol decodes the batch of every delivery, which is slow for a batch with thousands of records.
 fn own_batch(record: &Record) -> Option<Bytes> {
     let Record { offset, timestamp_ms, key, value, headers } = record;
     if key.iter().chain(value).map(Bytes::len).sum::<usize>() + headers.bytes() > COPIED_BYTES_MAX {

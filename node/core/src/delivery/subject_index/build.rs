@@ -1,6 +1,9 @@
-//! Keeps the index of one replica up with its applied log: adds stretches, and drops what the log has dropped.
-//! The only writer of the index. Proposes nothing, so a sleeping log stays asleep; an idle one costs no timer.
-//! Invariant: the reach is published after its rows can be read, and never passes a present record that they lack.
+//! Keeps a replica's subject index up to date with its applied log: adds chunks of new records, and prunes records that
+//! were trimmed or compacted away. This loop is the only writer of the index. It proposes nothing, so a sleeping Raft
+//! group stays asleep, and an idle log needs no timer.
+//!
+//! Invariant: the reach, the offset below which the index is complete, is published only after its rows are readable.
+//! It never passes an existing record that the rows lack.
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,30 +18,32 @@ use super::query::{Hits, Query, Subjects, WANTED_MAX};
 use super::{Result, SubjectIndex, rows};
 use crate::rpc::streams::CallError;
 
-/// The least time between two rounds, and the delay after a failed one.
+/// The minimum time between two rounds of indexing.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The end of the log is indexed once it has so many offsets, or so many bytes. Until then each search scans it.
+/// The unindexed tail of the log is indexed once it has `TAIL_OFFSETS` offsets or `TAIL_BYTES` bytes. Until then,
+/// searches scan the tail.
 const TAIL_OFFSETS: i64 = 256;
 const TAIL_BYTES: u64 = 1 << 20;
 
-/// The work on one index. Each range holds the offsets that are left to do.
+/// The indexer's remaining work on one log, as ranges of offsets.
 #[derive(Default)]
 struct Progress {
-    /// Begins at the reach.
+    /// The offsets to add to the index. This range starts where the index ends.
     unindexed: Range<i64>,
-    /// Below the log start.
+    /// The offsets below the log start that remain to be pruned from the index.
     trimmed: Range<i64>,
-    /// Below the end of the last compaction.
+    /// The offsets below the end of the last compaction that remain to be checked for removed records.
     compacted: Range<i64>,
-    /// The Raft index at which the log had the end of `unindexed`.
+    /// The Raft index at which the log ended at `unindexed.end`. The size of the tail is measured from this index.
     applied: u64,
     is_open: bool,
 }
 
 impl SubjectIndex {
-    /// Never returns. `turns` is shared by the node's replicas, and bounds the stretches in its memory.
-    pub(crate) async fn run_indexer(&self, turns: Arc<Semaphore>) {
+    /// Keeps the index up to date, and never returns. All replicas on the node share `permits`, which limits the number
+    /// of chunks in memory at once.
+    pub(crate) async fn run_indexer(&self, permits: Arc<Semaphore>) {
         if !self.log.queue.kind().has_subjects() {
             return std::future::pending().await;
         }
@@ -46,7 +51,7 @@ impl SubjectIndex {
         let mut news = self.log.local.news();
         let mut progress = Progress::default();
         loop {
-            if Box::pin(self.index_round(&turns, &mut progress)).await.is_ok() {
+            if Box::pin(self.index_round(&permits, &mut progress)).await.is_ok() {
                 sleep(ROUND_INTERVAL).await;
                 let _open_while_the_handle_lives = news.changed().await;
             } else {
@@ -55,7 +60,7 @@ impl SubjectIndex {
         }
     }
 
-    async fn index_round(&self, turns: &Semaphore, progress: &mut Progress) -> Result<()> {
+    async fn index_round(&self, permits: &Semaphore, progress: &mut Progress) -> Result<()> {
         if !progress.is_open {
             progress.unindexed.start = self.open_index().await?;
             progress.is_open = true;
@@ -64,7 +69,7 @@ impl SubjectIndex {
 
         let Progress { unindexed, trimmed, compacted, .. } = progress;
         while !(Range::is_empty(unindexed) && Range::is_empty(trimmed) && Range::is_empty(compacted)) {
-            let _turn = turns.acquire().await;
+            let _permit = permits.acquire().await;
             self.prune_chunk(trimmed).await?;
             self.prune_chunk(compacted).await?;
             self.add_chunk(unindexed).await?;
@@ -72,9 +77,10 @@ impl SubjectIndex {
         Ok(())
     }
 
-    /// Returns how far the stored index reaches, after deleting that of an earlier replica.
+    /// Returns the offset up to which the stored index is complete. An index left by an earlier replica of the log is
+    /// deleted, and the result is then 0.
     async fn open_index(&self) -> Result<i64> {
-        // The loop before this one may have left a write in the queue.
+        // A previous indexer may have left a write in the storage queue. An empty write waits for it to complete.
         self.change_index(DerivedChange::Rows(Vec::new())).await?;
 
         let replica = self.log.local.raft().replica();
@@ -87,6 +93,7 @@ impl SubjectIndex {
         Ok(reach)
     }
 
+    /// Adds the work to `progress` that appends, trims and compactions have caused since the last round.
     fn plan_index(&self, progress: &mut Progress) -> Result<()> {
         let group = self.log.local.group();
         let indexed_bytes = self.log.context.reader.group_bytes_upto(group, progress.applied);
@@ -94,7 +101,7 @@ impl SubjectIndex {
         let is_large = tail_bytes >= TAIL_BYTES.min(self.log.local.raft().segment().bytes);
 
         self.log.machine(|machine| {
-            // A loading log gets its records later, under offsets that it has already.
+            // A log that is being restored already has its offsets, but not yet all the records at those offsets.
             if machine.stream().is_loading() {
                 return;
             }
@@ -113,7 +120,7 @@ impl SubjectIndex {
         })
     }
 
-    /// Indexes the beginning of `span`, and takes it off.
+    /// Indexes one chunk of records from the start of `span`, and advances `span` past the chunk.
     async fn add_chunk(&self, span: &mut Range<i64>) -> Result<()> {
         if Range::is_empty(span) {
             return Ok(());
@@ -138,7 +145,7 @@ impl SubjectIndex {
         Ok(())
     }
 
-    /// Drops the removed records of the first stretch that ends in `span`, and takes it off.
+    /// Prunes removed records from the first chunk that ends in `span`, and advances `span` past the chunk.
     async fn prune_chunk(&self, span: &mut Range<i64>) -> Result<()> {
         if Range::is_empty(span) {
             return Ok(());
@@ -160,7 +167,8 @@ impl SubjectIndex {
         Ok(())
     }
 
-    /// A replica leaves the router before it is destroyed, and must get no row afterwards.
+    /// Writes a change to the index, unless the replica has left the router. A replica leaves the router before its
+    /// data is destroyed, so a later write would leave rows behind.
     async fn change_index(&self, change: DerivedChange) -> Result<()> {
         let routed = self.log.context.router.local(self.log.local.group());
         if !routed.is_some_and(|local| Arc::ptr_eq(&local, &self.log.local)) {

@@ -1,5 +1,7 @@
-//! One look into the rows of the index. A few subjects are read from their own rows, in a time that does not grow with
-//! the stream; wider wildcards from the rows of whole stretches. Blocks on the device, for about `BYTES_MAX`.
+//! Performs one search step in the stored subject index. If only a few subjects can match, the step reads their posting
+//! rows, in a time that does not grow with the stream. For wider wildcards, it reads whole chunk rows.
+//!
+//! These functions block on disk reads, of about `BYTES_MAX` per step.
 use std::collections::BTreeSet;
 
 use model::{ReplicaId, subject};
@@ -8,15 +10,16 @@ use storage::{DerivedRows, Error};
 use super::query::{Hits, Query};
 use super::rows;
 
-/// The bytes of one look's rows, each with `ROW_BYTES` besides its value.
+/// The byte limit for the rows that one search step reads. Each row counts as its value plus `ROW_BYTES`.
 const BYTES_MAX: usize = 1 << 20;
 const ROW_BYTES: usize = 256;
-/// The most subjects that are listed for wildcards. Each costs a seek.
+/// The maximum number of subjects that are listed to expand the wildcards of a query. Each subject costs a seek.
 const LISTED_MAX: usize = 64;
-/// The stretches of a shorter span are read sooner than subjects are listed.
+/// The shortest offset range for which wildcards are expanded. For shorter ranges, reading the chunks is faster.
 pub(super) const LISTED_SPAN_MIN: i64 = 16 << 10;
 
-/// The query's span must lie within the index.
+/// Returns the hits in a bounded part of `query.span`. Fails unless the stored index belongs to `replica` and covers
+/// the whole span.
 pub(super) fn find(stored: &DerivedRows<'_>, replica: ReplicaId, query: &Query) -> Result<Hits, Error> {
     let mut hits = query.no_hits();
     match few_subjects(stored, query)? {
@@ -28,14 +31,15 @@ pub(super) fn find(stored: &DerivedRows<'_>, replica: ReplicaId, query: &Query) 
         None => gather(stored, query, None, 1, &mut hits)?,
     }
 
-    // The rows of a replica that is destroyed meanwhile would seem to say that nothing matches.
+    // Check after reading: if the replica was destroyed meanwhile, its missing rows would look like "no matches".
     if rows::reach(stored, replica)? < Some(query.span.end) {
         return Err(Error::Io("the subject index no longer exists".to_owned()));
     }
     Ok(hits)
 }
 
-/// All subjects that can match, if they are few.
+/// Expands the query's patterns into all subjects that can match. Returns `None` if reading whole chunks is cheaper,
+/// because there are too many subjects or the range is short.
 fn few_subjects(stored: &DerivedRows<'_>, query: &Query) -> Result<Option<BTreeSet<String>>, Error> {
     if !query.is_literal() && (query.matches_all() || query.span.end - query.span.start < LISTED_SPAN_MIN) {
         return Ok(None);
@@ -43,13 +47,14 @@ fn few_subjects(stored: &DerivedRows<'_>, query: &Query) -> Result<Option<BTreeS
 
     let mut subjects = BTreeSet::new();
     let mut listed = 0;
-    // No subject has the byte that ends a subject in a key.
+    // A zero byte terminates the subject in a row key. No subject contains one, so such a pattern matches nothing.
     for pattern in query.patterns.iter().filter(|pattern| !pattern.contains('\0')) {
         if !subject::has_wildcard(pattern) {
             subjects.insert(pattern.clone());
             continue;
         }
 
+        // List the subjects that share the pattern's literal prefix, seeking from each subject to the next.
         let words = pattern.split('.').take_while(|word| !subject::has_wildcard(word));
         let mut from = rows::beginning_with(&pattern[..words.map(|word| word.len() + 1).sum::<usize>()]);
         let to = followed_by(&from, u8::MAX);
@@ -68,7 +73,8 @@ fn few_subjects(stored: &DerivedRows<'_>, query: &Query) -> Result<Option<BTreeS
     Ok(Some(subjects))
 }
 
-/// Reads the rows of one subject, or else of whole stretches, until it has used one of `parts` parts of the look.
+/// Adds the matches from the posting rows of `subject` to `hits`, or from the chunk rows if `subject` is `None`. The
+/// search step's limits on matches and bytes are divided equally among `parts` calls.
 fn gather(
     stored: &DerivedRows<'_>,
     query: &Query,
@@ -79,7 +85,8 @@ fn gather(
     let prefix = subject.map_or_else(|| rows::CHUNKS.to_vec(), rows::postings);
     let mut from = rows::key(&prefix, query.span.start + 1);
     let mut to = followed_by(&prefix, u8::MAX);
-    // The first stretch that ends beyond the span may begin within it.
+    // Rows are keyed by the end of their chunk. Include the first chunk that ends at or beyond the end of the span,
+    // because that chunk may begin within the span.
     if let Some((last, _)) = stored.scan(&rows::key(&prefix, query.span.end), &to, 1, false)?.pop() {
         to = followed_by(&last, 0);
     }

@@ -1,4 +1,6 @@
-//! A search by subject, and what one look at a part of the log has found. Reads only the log's machine.
+//! The state of a search by subject (`Query`), and the result of one bounded step of that search (`Hits`).
+//!
+//! This file reads only the log's state machine, never the disk.
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,32 +10,33 @@ use model::subject;
 
 use crate::delivery::address::digest;
 
-/// The most offsets that one look asks for.
+/// The maximum number of matches that one search step requests.
 pub(super) const WANTED_MAX: usize = 128 << 10;
 
-/// Subjects, each with ascending offsets. A subject may occur several times.
+/// A list of subjects, each with the ascending offsets of its records. A subject may occur several times.
 pub(super) type Subjects = Vec<(String, Vec<i64>)>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Query {
-    /// Without patterns, every subject matches.
+    /// The subject patterns, of which one must match. An empty list matches every subject.
     pub(super) patterns: Arc<[String]>,
-    /// The offsets that are left to look at.
+    /// The offsets that remain to be searched.
     pub(super) span: Range<i64>,
-    /// A look may end once it has this many offsets; at least 1.
+    /// A search step may stop once it has found this many matches. Must be at least 1.
     pub(super) wanted: usize,
     pub(super) backwards: bool,
 }
 
-/// All matches within `seen`. Removed records, and offsets beyond `seen`, may be among them.
+/// The raw result of one search step. It contains every match within `seen`, but may also list removed records and
+/// offsets outside `seen`; `present` filters those out.
 pub(super) struct Hits {
     pub(super) subjects: Subjects,
-    /// A part of the query's span, at the end where the query begins.
+    /// The offsets that the step has fully searched: a prefix of the query's span, or a suffix in a backward search.
     pub(super) seen: Range<i64>,
 }
 
 impl Hits {
-    /// Notes that the look has ended after the offset `last`.
+    /// Narrows `seen` to record that the search step stopped after examining the offset `last`.
     pub(super) fn stop_at(&mut self, last: i64, backwards: bool) {
         if backwards {
             self.seen.start = self.seen.start.max(last);
@@ -42,11 +45,12 @@ impl Hits {
         }
     }
 
-    /// The hits within `seen` whose records are present.
+    /// Returns the hits within `seen` whose records still exist.
     pub(super) fn present(self, machine: &PartitionMachine) -> Subjects {
         let Self { mut subjects, seen } = self;
         let (stream, extent) = (machine.stream(), machine.stable_extent());
         let first_run = stream.present(seen.start.max(extent.start), seen.end).next();
+        // If no record in the range was removed, the offsets need no individual checks.
         let is_whole = first_run == Some((seen.start, seen.end));
         subjects.retain_mut(|(_, offsets)| {
             offsets.retain(|offset| seen.contains(offset) && (is_whole || stream.has(*offset, extent)));
@@ -65,12 +69,12 @@ impl Query {
         self.patterns.is_empty() || self.patterns.iter().any(|pattern| pattern == subject::REST)
     }
 
-    /// Whether each pattern matches only itself.
+    /// Returns whether the query names exact subjects only, without wildcards.
     pub(super) fn is_literal(&self) -> bool {
         !self.patterns.is_empty() && !self.patterns.iter().any(|pattern| subject::has_wildcard(pattern))
     }
 
-    /// Asks for more, since the last look has not found enough.
+    /// Lets the next search step collect more matches, after a step that did not find enough.
     pub(super) fn widen(&mut self) {
         self.wanted = (self.wanted * 8).min(WANTED_MAX);
     }
@@ -84,7 +88,7 @@ impl Query {
         self.span = start..self.span.end.clamp(start, machine.last_stable_offset());
     }
 
-    /// Takes what a look has seen off the span, and returns its matches.
+    /// Removes the range that `hits` covers from the span, and returns the matches whose records still exist.
     pub(super) fn advance(&mut self, hits: Hits, machine: &PartitionMachine) -> Subjects {
         if self.backwards {
             self.span.end = hits.seen.start;
@@ -94,7 +98,8 @@ impl Query {
         hits.present(machine)
     }
 
-    /// Takes `count` records of any subject off the span.
+    /// Advances the query past the next `count` existing records, whatever their subjects, and returns their offsets in
+    /// ascending order.
     pub(super) fn take_present(&mut self, machine: &PartitionMachine, count: usize) -> Vec<i64> {
         self.clamp(machine);
         let Range { start, end } = self.span;
@@ -111,7 +116,8 @@ impl Query {
         offsets
     }
 
-    /// The hits, if the machine knows them: the span has no record, or apply's own index has every subject asked for.
+    /// Performs a search step without reading the disk. This works if the span has no records, or if the query has no
+    /// wildcards and the state machine's key index is complete. Otherwise returns `None`.
     pub(super) fn in_memory(&self, machine: &PartitionMachine) -> Option<Hits> {
         let mut hits = self.no_hits();
         if machine.stream().present(self.span.start, self.span.end).next().is_none() {

@@ -1,7 +1,14 @@
-//! The rows of the index. A *stretch* is a run of records that is indexed at once, and is known by its end: the offset
-//! after it. The `head` names the replica, and the offset below which all is indexed. `1, end` holds a stretch's
-//! subjects with their offsets; `2, subject, 0, end` holds one subject's offsets again. No row is without offsets.
-//! Invariant: a stretch's rows change together, and come together with the head that covers them.
+//! The storage format of the subject index.
+//!
+//! A *chunk* is a run of records that are indexed together. It is identified by its `end`, the offset after the run.
+//! There are three kinds of row:
+//!
+//! - The head, with the key `0`, holds the replica's id and the *reach*, below which every record is indexed.
+//! - A chunk row, with the key `1, end`, holds all subjects of a chunk with their offsets.
+//! - A posting row, with the key `2, subject, 0, end`, repeats the offsets of one subject in a chunk.
+//!
+//! Invariants: no chunk or posting row is empty. The rows of a chunk change atomically, and are first written together
+//! with the head that covers them.
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -16,26 +23,27 @@ pub(super) const CHUNKS: &[u8] = &[1];
 const POSTINGS: u8 = 2;
 const END_BYTES: usize = size_of::<i64>();
 
-/// A key, and its value or `None` for its deletion.
+/// A write to the index: a key with its new value, or with `None` to delete the row.
 pub(super) type Row = (Vec<u8>, Option<Bytes>);
 
 pub(super) fn head(replica: ReplicaId, reach: i64) -> Row {
     (HEAD.to_vec(), Some(codec::encode(&(replica, reach))))
 }
 
-/// How far the index reaches. `None` if the rows are those of another replica, or in another format.
+/// Returns the offset below which every record is indexed, which is 0 for an empty index. Returns `None` if the stored
+/// rows belong to another replica or have another format.
 pub(super) fn reach(stored: &DerivedRows<'_>, replica: ReplicaId) -> Result<Option<i64>, Error> {
     let Some(value) = stored.get(HEAD)? else { return Ok(Some(0)) };
     let head = codec::decode::<(ReplicaId, i64)>(&value, value.len()).ok();
     Ok(head.filter(|(owner, _)| *owner == replica).map(|(_, reach)| reach))
 }
 
-/// The beginning of the keys of all subjects that begin with `text`.
+/// Returns the key prefix of the posting rows of all subjects that start with `text`.
 pub(super) fn beginning_with(text: &str) -> Vec<u8> {
     [&[POSTINGS][..], text.as_bytes()].concat()
 }
 
-/// The beginning of one subject's keys.
+/// Returns the key prefix of the posting rows of exactly this subject.
 pub(super) fn postings(subject: &str) -> Vec<u8> {
     [&[POSTINGS][..], subject.as_bytes(), &[0][..]].concat()
 }
@@ -57,7 +65,7 @@ fn malformed() -> Error {
     Error::Decode("a key of the subject index".to_owned())
 }
 
-/// The rows that turn the stretch `old` into `new`. Each names a subject once.
+/// Returns the writes that change the chunk ending at `end` from `old` to `new`. Neither list may repeat a subject.
 pub(super) fn replace(end: i64, old: &Subjects, new: &Subjects) -> Vec<Row> {
     let mut rows: BTreeMap<Vec<u8>, Option<Bytes>> =
         old.iter().map(|(subject, _)| (key(&postings(subject), end), None)).collect();
@@ -72,7 +80,7 @@ pub(super) fn replace(end: i64, old: &Subjects, new: &Subjects) -> Vec<Row> {
     rows.into_iter().collect()
 }
 
-/// The distances from `end` down to each offset in turn, most of which take one byte.
+/// Delta-encodes ascending `offsets`, going backward from `end`. Most deltas are stored in one byte.
 fn gaps(end: i64, offsets: &[i64]) -> Vec<u64> {
     let mut above = end;
     offsets.iter().rev().map(|offset| std::mem::replace(&mut above, *offset).abs_diff(*offset)).collect()
@@ -89,7 +97,7 @@ fn offsets(end: i64, gaps: Vec<u64>) -> Vec<i64> {
     offsets
 }
 
-/// Decodes the row of a subject, or without one the row of a whole stretch.
+/// Decodes a posting row of `subject`, or a chunk row if `subject` is `None`.
 pub(super) fn decode(subject: Option<&str>, end: i64, value: &[u8]) -> Result<Subjects, Error> {
     let subjects: Vec<(String, Vec<u64>)> = match subject {
         Some(subject) => vec![(subject.to_owned(), codec::decode(value, value.len())?)],
@@ -98,7 +106,7 @@ pub(super) fn decode(subject: Option<&str>, end: i64, value: &[u8]) -> Result<Su
     Ok(subjects.into_iter().map(|(subject, gaps)| (subject, offsets(end, gaps))).collect())
 }
 
-/// The first stretch whose last offset lies in `span`, and its end.
+/// Returns the end and the contents of the first chunk whose last offset lies in `span`.
 pub(super) fn first_chunk(stored: &DerivedRows<'_>, span: Range<i64>) -> Result<Option<(i64, Subjects)>, Error> {
     let first = stored.scan(&key(CHUNKS, span.start + 1), &key(CHUNKS, span.end + 1), 1, false)?.pop();
     let Some((key, value)) = first else { return Ok(None) };

@@ -1,5 +1,7 @@
-//! One look into the log itself: for a new stretch of the index, and for what has no index.
-//! Bounded by `OFFSETS_MAX` offsets, `BYTES_MAX` of batches and `UNPACKED_BYTES_MAX` of records, plus one batch.
+//! Performs one search step by reading the log, either to build a chunk of the index or to search unindexed records.
+//!
+//! A read covers at most `OFFSETS_MAX` offsets, `BYTES_MAX` of batches and `UNPACKED_BYTES_MAX` of decompressed
+//! records, plus one batch.
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -13,16 +15,17 @@ use crate::message::view;
 use crate::rpc::streams::CallError;
 
 const OFFSETS_MAX: usize = 4_096;
-/// The offsets that are read for each wanted one.
+/// The number of offsets that a scan covers for each match that the query wants, up to `OFFSETS_MAX`.
 const OFFSETS_PER_WANTED: usize = 1_024;
 const BYTES_MAX: usize = 2 << 20;
 const UNPACKED_BYTES_MAX: usize = 4 << 20;
 
 impl SubjectIndex {
-    /// The query's span must end within the stable part of the log.
+    /// Scans a bounded part of `query.span` for matches. The span must end at or before the last stable offset.
     pub(super) async fn scan_hits(&self, query: Query) -> Result<Hits> {
         tokio::task::yield_now().await;
         let Range { start, end } = query.span;
+        // Skip removed records, so that the scan does not spend its limit on them.
         let nearest = self.log.machine(|machine| query.clone().take_present(machine, 1).pop())?;
         let Some(nearest) = nearest else { return Ok(query.no_hits()) };
 
@@ -31,7 +34,8 @@ impl SubjectIndex {
             let hits = self.scan_span(&query, nearest..end.min(nearest + width)).await?;
             return Ok(Hits { seen: start..hits.seen.end, ..hits });
         }
-        // The log can only be read forwards, so fewer offsets are tried until they fit into one look.
+        // A backward step must cover the end of the span, but the log can only be read forward. Narrow the range until
+        // a single read reaches that end.
         loop {
             let hits = self.scan_span(&query, start.max(nearest + 1 - width)..nearest + 1).await?;
             if hits.seen.end > nearest {
@@ -41,7 +45,7 @@ impl SubjectIndex {
         }
     }
 
-    /// Reads the beginning of `span`, at least one batch. Each subject occurs once in the hits.
+    /// Scans a prefix of `span`, at least one batch. Each subject occurs only once in the result.
     async fn scan_span(&self, query: &Query, span: Range<i64>) -> Result<Hits> {
         let (batches, end) = self.batches(span.clone()).await?;
         let mut seen = span.start..end;
@@ -53,7 +57,7 @@ impl SubjectIndex {
                 seen.end = batch.base_offset;
                 break;
             }
-            // A stored batch has its writer's base offset.
+            // A stored batch keeps the base offset that its producer wrote, so shift its records to their log offsets.
             let written_base = batch.bytes.first_chunk().map_or(0, |base| i64::from_be_bytes(*base));
             let shift = batch.base_offset.wrapping_sub(written_base);
             let Ok(records) = view::records(batch.bytes) else { continue };
@@ -75,8 +79,8 @@ impl SubjectIndex {
         Ok(Hits { subjects: subjects.into_iter().collect(), seen })
     }
 
-    /// The first committed batches of `span`, and the offset below which none is left out. They are decoded afterwards,
-    /// because apply waits for a scan's visitor.
+    /// Returns the first committed batches in `span`, and the offset up to which that list is complete. The caller
+    /// decodes the batches afterward, because the scan's callback blocks the applying of Raft entries.
     async fn batches(&self, span: Range<i64>) -> Result<(Vec<StoredBatch>, i64)> {
         let (applied, clean) = self.log.machine(|machine| (machine.applied().0, *machine.clean()))?;
         let mut batches = Vec::new();
@@ -101,7 +105,8 @@ impl SubjectIndex {
             self.log.local.remember(place.offset, place.index);
         }
 
-        // A snapshot that is installed meanwhile ends a scan early. Its moved records are to come, or have just come.
+        // Installing a snapshot ends a running scan early. The snapshot's relocated records are then still missing or
+        // have just arrived, so the scan does not prove that the rest of the span is empty.
         if stopped_at.is_none() && (clean.missing.is_some() || self.log.machine(|machine| *machine.clean())? != clean) {
             return Err(CallError::Retry);
         }

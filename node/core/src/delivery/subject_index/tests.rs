@@ -1,4 +1,4 @@
-//! Holds the rows of the index against a scan, for seeded logs and queries.
+//! Checks that index lookups find the same records as a full scan, for seeded random logs and queries.
 use std::ops::Range;
 
 use model::{GroupId, NodeId, ReplicaId};
@@ -23,7 +23,7 @@ fn replica(revision: u32) -> ReplicaId {
 struct Indexed {
     writer: Writer,
     reader: Reader,
-    /// The offsets and subjects of the records, ascending.
+    /// The offset and subject of each remaining record, in offset order.
     log: Vec<(i64, String)>,
     reach: i64,
 }
@@ -40,7 +40,8 @@ impl Indexed {
         written.await.unwrap().unwrap();
     }
 
-    /// Adds a stretch, and sometimes prunes it. The subjects under `a` are few, and those under `b` may be many.
+    /// Adds a random chunk, and sometimes prunes it. There are few subjects under `a` and possibly many under `b`, so
+    /// that wildcard queries use both posting rows and chunk rows.
     async fn grow(&mut self, rng: &mut StdRng) {
         let mut records = Vec::new();
         for _ in 0..rng.random_range(0..30) {
@@ -65,7 +66,7 @@ impl Indexed {
         self.log.extend(records);
     }
 
-    /// Looks until the span is used up.
+    /// Repeats index lookups until the query's span is exhausted, and returns the offset and subject of each match.
     async fn find(&self, mut query: Query) -> Vec<(i64, String)> {
         let mut found = Vec::new();
         while !query.span.is_empty() {
@@ -83,7 +84,7 @@ impl Indexed {
         found
     }
 
-    /// Most spans begin and end at a record, inside a stretch.
+    /// Picks a random range of offsets. Most bounds fall on a record inside a chunk.
     fn span(&self, rng: &mut StdRng) -> Range<i64> {
         let [one, other] = [0, self.reach].map(|outermost| {
             self.log.get(rng.random_range(0..=self.log.len() * 3 / 2)).map_or(outermost, |(offset, _)| *offset)

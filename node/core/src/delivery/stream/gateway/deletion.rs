@@ -1,6 +1,8 @@
-//! The gateway's side of deleting records with regard to the named cursors, from storage level 5 on.
-//! Invariant: a call that deletes names its records, so its repetition reaches no others. The results of a repetition
-//! leave out what the first attempt has done.
+//! Sends trims and deletions with a `DeletePolicy`, which says how to treat records that named cursors have not
+//! acknowledged. Everything but a plain trim needs storage level 5.
+//!
+//! Invariant: a deleting request names its records, so a retry cannot delete any others. The result of a retry omits
+//! what the first attempt has done.
 use model::controller::topology::LogOperation;
 use model::level::Level;
 use model::stream::{DeletePolicy, DeleteResult, Id, TrimPlan};
@@ -12,7 +14,8 @@ use crate::delivery::{NamedCursor, StreamHandle, TrimRequest};
 use crate::rpc::streams::{Call, CursorCall, Outcome};
 
 impl StreamGateway {
-    /// Refuses what [`Self::trim_with`] would refuse by this node's image.
+    /// Checks that the storage level and the kind of log allow a trim with `policy`, according to the local metadata
+    /// image.
     pub fn check_trim(&self, stream: &StreamHandle, policy: DeletePolicy) -> Result<(), StreamError> {
         if policy != DeletePolicy::KeepPending {
             self.context().image.borrow().require(Level::V5)?;
@@ -20,7 +23,8 @@ impl StreamGateway {
         self.check_kind(stream, LogOperation::RedisTrim)
     }
 
-    /// As [`Self::trim`]. A trim that spares needed records deletes newer ones in their place.
+    /// Trims the stream under `policy` (XTRIM with KEEPREF, DELREF or ACKED), and returns the number of records
+    /// deleted. If the policy spares records that a cursor needs, newer records are deleted in their place.
     pub async fn trim_with(
         &self,
         stream: &Permit<Delete, StreamHandle>,
@@ -38,6 +42,7 @@ impl StreamGateway {
             let Outcome::TrimPlan(TrimPlan { step, count, has_more }) = outcome else {
                 return Err(unexpected(&outcome));
             };
+            // Later steps use the same log end, so that concurrent appends do not extend the trim.
             trim.as_of = Some(step.end);
             trim.limit = trim.limit.map(|limit| limit.saturating_sub(count));
             if count > 0 {
@@ -49,7 +54,7 @@ impl StreamGateway {
         }
     }
 
-    /// As [`Self::remove`], with a result for each id.
+    /// Removes records by id under `policy` (XDELEX), and returns a result for each id.
     pub async fn remove_with(
         &self,
         stream: &Permit<Delete, StreamHandle>,
@@ -63,8 +68,8 @@ impl StreamGateway {
         Ok(results)
     }
 
-    /// Acknowledges those of the messages that are pending in a cursor of the stream, and deletes their records in the
-    /// same commit.
+    /// Acknowledges the `ids` that are pending in `cursor`, and deletes their records under `policy` in the same commit
+    /// (XACKDEL). Returns a result for each id.
     pub async fn accept_and_remove(
         &self,
         stream: &Permit<Delete, StreamHandle>,

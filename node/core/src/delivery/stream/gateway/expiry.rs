@@ -1,5 +1,7 @@
-//! The gateway's side of deadlines: reads and renews that of a whole Redis stream.
-//! Invariant: a renewal names the generation that its caller has read, so it replaces no later deadline.
+//! Reads and changes the TTL of a whole Redis stream from the gateway (TTL, EXPIRE, PERSIST).
+//!
+//! Invariant: a renewal names the generation of the deadline that its caller has read, so a delayed or retried renewal
+//! never replaces a newer deadline.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,11 +16,12 @@ use crate::delivery::queue::gateway::METADATA_TIMEOUT;
 use crate::delivery::{Lifetime, StreamHandle};
 use crate::rpc::streams::{Call, Outcome};
 
-/// How long a report for operators waits for the leader.
+/// How long a report for operators waits for the leader to return a stream's TTL.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl StreamGateway {
-    /// A log that cannot have a deadline lives for ever. An expired one is [`StreamError::Deleted`].
+    /// Returns how long the stream has left to live. A log that cannot have a TTL lives forever, and an expired stream
+    /// fails with `StreamError::Deleted`.
     pub async fn stream_lifetime(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Lifetime, StreamError> {
         if self.check_expirable(stream).is_err() {
             return Ok(Lifetime::default());
@@ -29,14 +32,15 @@ impl StreamGateway {
         }
     }
 
-    /// The ms that a stream has left, if its leader says so in time.
+    /// Returns a stream's remaining TTL in milliseconds, for reports. Returns `None` if the stream has no TTL, or if
+    /// the request fails or exceeds `REPORT_TIMEOUT`.
     pub(crate) async fn ttl_of(&self, queue: &Queue) -> Option<i64> {
         let stream = Permit::node(StreamHandle::from_queue(Arc::new(queue.clone())));
         timeout(REPORT_TIMEOUT, self.stream_lifetime(&stream)).await.ok()?.ok()?.left_ms
     }
 
-    /// Gives the stream a TTL, or with `None` takes it away. Returns false, and changes nothing, if its deadline is no
-    /// longer the one that was `seen`: read it again.
+    /// Sets the stream's TTL, or removes the TTL if `ttl_ms` is `None`. Returns false and changes nothing if the
+    /// deadline has changed since `seen` was read; the caller should then read the lifetime again.
     pub async fn renew_stream(
         &self,
         stream: &Permit<Delete, StreamHandle>,
@@ -48,13 +52,14 @@ impl StreamGateway {
         Ok(self.change(stream, Call::Renew(renewal)).await? > 0)
     }
 
-    /// Refuses a log that cannot have a deadline, for its kind or for the cluster's storage level.
+    /// Checks that the kind of log and the cluster's storage level allow a TTL on this stream.
     pub fn check_expirable(&self, stream: &StreamHandle) -> Result<(), StreamError> {
         self.check_kind(stream, LogOperation::RedisExpire)?;
         Ok(self.context().image.borrow().require(Level::V5)?)
     }
 
-    /// An expired log counts as deleted. Its caller waits for the deletion, so that it finds the name free afterwards.
+    /// Converts a leader's rejection into an error. An expired stream is reported as deleted, after waiting for the
+    /// deletion to reach the local metadata image, so that the client can reuse the name at once.
     pub(super) async fn error_for(&self, stream: &StreamHandle, refusal: StreamRefusal) -> StreamError {
         if refusal != StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)) {
             return refusal.into();

@@ -1,5 +1,6 @@
-//! The gateway's side of a log with one record for each key: finds records, and changes those that it has found.
-//! Invariant: a change names its record, so no repetition reaches a later record of the key.
+//! Finds, removes and renews records by key in the log of Redis strings, which keeps one record per key.
+//!
+//! Invariant: a change names the offset of its record, so a retry never affects a newer record of the same key.
 use bytes::Bytes;
 use model::stream::{Expiring, Id, Position, Renewal};
 
@@ -9,18 +10,18 @@ use crate::delivery::{Lifetime, StreamHandle};
 use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, KeyedRecord, Outcome};
 
-/// A key's record, as a confirmed leader has had it.
+/// The current record of a key, as read by a leader that a quorum had just confirmed.
 pub struct FoundKey {
     log: StreamHandle,
     pub offset: i64,
     pub lifetime: Lifetime,
-    /// Empty unless it was asked for.
+    /// The record's value, or empty if the lookup did not request values.
     pub value: Bytes,
 }
 
-/// The methods are for a room that has taken the permit, and has found the log at storage level 5.
+/// Callers of these methods must have authorized the client, and found the log at storage level 5 or higher.
 impl StreamGateway {
-    /// The record of each key, in their order.
+    /// Returns the current record of each key, in the order of `keys`, with `None` for a key that does not exist.
     pub(crate) async fn find_keys(
         &self,
         log: &StreamHandle,
@@ -46,21 +47,26 @@ impl StreamGateway {
         Ok(found)
     }
 
-    /// Removes the record. The result is that of [`Self::change_found`].
+    /// Removes the record `found`. Returns `Some(true)` on success, `None` if another change came first, and
+    /// `Some(false)` if a retry found nothing to do (see `change_found`).
     pub(crate) async fn erase_found(&self, found: &FoundKey) -> Result<Option<bool>, StreamError> {
-        // No client sees the ids of such a log.
+        // No client sees the ids in this log, so a placeholder id is enough.
         self.change_found(found, Call::Erase(vec![Position { offset: found.offset, id: Id::ZERO }])).await
     }
 
-    /// Gives the record a TTL, or with `None` takes it away. The result is that of [`Self::change_found`].
+    /// Sets the TTL of the record `found`, or removes the TTL if `ttl_ms` is `None`. Returns `Some(true)` on success,
+    /// `None` if another change came first, and `Some(false)` if a retry found nothing to do.
     pub(crate) async fn renew_found(&self, found: &FoundKey, ttl_ms: Option<i64>) -> Result<Option<bool>, StreamError> {
         let of = Expiring::Record(found.offset);
         let renewal = Renewal { of, seen: found.lifetime.generation, token: rand::random(), ttl_ms };
         self.change_found(found, Call::Renew(renewal)).await
     }
 
-    /// `None` if another change came first: the caller reads the key again. `Some(false)` if a repeated call has found
-    /// nothing to do. Its first attempt may have done it, so the key's next record must be left alone.
+    /// Sends a change of the record `found`, and returns `Some(true)` if the change was made.
+    ///
+    /// `None` means that another change came first, so the caller should read the key again. `Some(false)` means that a
+    /// retry found nothing to do. The first attempt may have succeeded, so the caller must not repeat the change on a
+    /// newer record of the key.
     async fn change_found(&self, found: &FoundKey, call: Call) -> Result<Option<bool>, StreamError> {
         let mut attempts = 0;
         match self.request_counting(&found.log, Request::Stream(call), Vec::new(), &mut attempts).await?.0 {

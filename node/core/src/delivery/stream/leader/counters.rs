@@ -11,7 +11,7 @@ impl StreamLeader {
         let read =
             |machine: &PartitionMachine| (machine.stream().usage(machine.stable_extent()), machine.max_timestamp().0);
         let (usage, newest_ms) = self.log.confirmed(read).await?;
-        // A busy stream may be trimmed faster than its first record is read.
+        // A busy stream may be trimmed before its first record can be read, so a failed read only omits the time.
         let first_ms =
             self.log.context.node_logs().timestamp_at(&self.log.local, usage.view.start).await.unwrap_or_default();
         let keys = if usage.keys.is_some() { usage.keys } else { self.index.subject_total(usage.view).await };
@@ -20,6 +20,7 @@ impl StreamLeader {
         Ok(Usage { keys, first_ms, last_ms, has_transactions, ..usage })
     }
 
+    /// Sets the stream's last id and its counters (XSETID). Rejects an id below that of the newest record.
     pub(crate) async fn set_last(&self, last: StreamCounters) -> Result<Outcome> {
         let view = self.log.confirmed(|machine| machine.stream().view(machine.extent())).await?;
         let newest = ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) };

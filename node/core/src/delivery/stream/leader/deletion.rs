@@ -1,6 +1,7 @@
-//! Answers the calls that trim a stream, or delete records with regard to the named cursors. For the latter, the
-//! leader only finds the records, and apply judges which of them go.
-//! Bounded: a command looks up `LOOKS_MAX` ids in cursors at most.
+//! Serves trims and deletions on the leader. Under a `DeletePolicy`, the leader only finds the candidate records; the
+//! state machine decides which to delete by looking them up in the named cursors.
+//!
+//! Invariant: a delete command causes at most `CURSOR_LOOKUPS_MAX` such lookups.
 use model::controller::topology::LogOperation;
 use model::cursor::ackset::Ranges;
 use model::partition::PartitionMachine;
@@ -12,13 +13,15 @@ use crate::delivery::proposals::Result;
 use crate::delivery::{RangeBound, TrimRequest, TrimStrategy};
 use crate::rpc::streams::{CallError, Outcome};
 
-/// The ids of one command, times the cursors of its log.
-const LOOKS_MAX: usize = 4 * PAGE_MAX;
-const _: () = assert!(LOOKS_MAX >= model::limits::NAMED_CURSORS_MAX);
+/// Limits the work of applying one delete command: the number of its ids times the number of the log's cursors.
+const CURSOR_LOOKUPS_MAX: usize = 4 * PAGE_MAX;
+const _: () = assert!(CURSOR_LOOKUPS_MAX >= model::limits::NAMED_CURSORS_MAX);
 
 impl StreamLeader {
+    /// Advances the log start as `trim` requests (XTRIM), even past records that cursors have not read.
     pub(crate) async fn trim(&self, trim: TrimRequest) -> Result<Outcome> {
-        // Only a trim that ends within the applied log is the same on a deposed leader.
+        // A deposed leader may lack the newest records and wrongly find nothing to trim. Leadership therefore needs
+        // confirming, unless the trim refers only to the part of the log that is applied here.
         let applied_end = self.log.machine(PartitionMachine::next_offset)?;
         if trim.as_of.is_none_or(|end| end > applied_end) {
             self.log.confirm_idle().await?;
@@ -34,6 +37,7 @@ impl StreamLeader {
 
         let limited = trim.limit.map_or(wanted, |limit| wanted.min(extent.start.saturating_add_unsigned(limit)));
         let block = i64::try_from(trim.block).unwrap_or(i64::MAX).max(1);
+        // An approximate trim rounds down to a block boundary, unless it deletes every record.
         let before = if limited == end { end } else { limited - limited % block };
         if before <= extent.start && self.log.context.image.borrow().allows(&self.log.queue, LogOperation::GovernTopic)
         {
@@ -42,7 +46,8 @@ impl StreamLeader {
         self.log.change(Command::Trim { before }).await
     }
 
-    /// With a cursor, only the messages that it has pending are deleted, and it acknowledges them first.
+    /// Deletes the records with `ids` under `policy` (XDELEX). If `cursor` is given (XACKDEL), only messages that are
+    /// pending in that cursor are deleted, and they are acknowledged first.
     pub(crate) async fn delete(
         &self,
         cursor: Option<CursorRef>,
@@ -51,7 +56,7 @@ impl StreamLeader {
     ) -> Result<Outcome> {
         let cursors = self.log.machine(|machine| machine.stream().cursor_count())?;
         let mut results = Vec::with_capacity(ids.len());
-        for some in ids.chunks(LOOKS_MAX / cursors.max(1)) {
+        for some in ids.chunks(CURSOR_LOOKUPS_MAX / cursors.max(1)) {
             let scope = match cursor {
                 Some(which) => DeleteScope::Pending(which),
                 None => DeleteScope::Records(Box::pin(self.positions(some)).await?),
@@ -63,9 +68,10 @@ impl StreamLeader {
         Ok(Outcome::Deleted(results))
     }
 
-    /// As in Redis, a trim with a delete policy keeps to no blocks.
+    /// Plans the next step of a trim under `policy`, without changing the log. As in Redis, such a trim does not round
+    /// to block boundaries.
     pub(crate) async fn plan_trim(&self, trim: TrimRequest, policy: DeletePolicy) -> Result<Outcome> {
-        // A deposed leader misses acknowledgements, and would find too little.
+        // A deposed leader lacks recent acknowledgements, and would find too few records to delete.
         self.log.confirm_idle().await?;
         let end = self.log.machine(PartitionMachine::next_offset)?.min(trim.as_of.unwrap_or(i64::MAX));
         let (before, keep) = match trim.keep {

@@ -1,6 +1,7 @@
-//! The leader's side of deadlines: reads them, proposes the expiry of those that are due, and deletes an expired log.
-//! Invariant: nothing expires before its whole TTL has passed on this node's monotonic clock, unless the cluster's
-//! clock is `OVERDUE_MS` past its deadline. A log without deadlines wakes nothing here.
+//! Enforces TTLs on the leader: reports deadlines, proposes their expiry when due, and deletes an expired stream.
+//!
+//! Invariant: nothing expires before its whole TTL has passed on this node's monotonic clock, unless the cluster's wall
+//! clock is `OVERDUE_MS` past the deadline. A log without deadlines never wakes the expiry loop.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,17 +16,19 @@ use crate::delivery::proposals::Result;
 use crate::delivery::{Lifetime, Topology};
 use crate::rpc::streams::{CallError, Outcome};
 
-/// Two clocks may each be a minute from the majority's unnoticed. This rule ends the deadlines that a replica counts
-/// from its start, or from a snapshot.
+/// A deadline this far in the past by the wall clock is due, whatever the monotonic clock says. This limits the delay
+/// when a replica counts a TTL again from a restart or a snapshot. The margin is two minutes because two clocks may
+/// each differ from the majority's by a minute without being noticed.
 const OVERDUE_MS: i64 = 120_000;
-/// The least time between two expiries, unless the first is full.
+/// The minimum time between two expiry commands, unless the first command was full.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The most time between two looks at a log with deadlines, since the wall clock may be set.
+/// The maximum time between two checks of a log's deadlines, because the wall clock may jump during a sleep.
 const PAUSE_MS_MAX: i64 = 60_000;
 
 impl StreamLeader {
-    /// Never returns. Runs at each replica, and acts at the leader.
+    /// Expires records, or the whole stream, as their deadlines become due. The loop runs on every replica, acts only
+    /// on the leader, and never returns.
     pub(crate) async fn run_expiry(&self, topology: Arc<dyn Topology>) {
         let raft = self.log.local.raft();
         let mut news = self.log.local.news();
@@ -40,10 +43,11 @@ impl StreamLeader {
                     let pause = Duration::from_millis(ms.min(PAUSE_MS_MAX).unsigned_abs());
                     let _or_due = timeout(pause, raft.deadline_news()).await;
                 }
+                // Only a leader that has applied an entry of its own term knows every committed renewal.
                 Some(_) if !raft.knows_end() => {
                     let _the_handle_has_the_sender = news.changed().await;
                 }
-                // The keeper ends this loop once the image lacks the log.
+                // The supervisor stops this loop once the log has left the metadata image.
                 Some(_) if has_expired => {
                     topology.delete(self.log.queue.clone()).await;
                     sleep(RETRY_DELAY).await;
@@ -53,12 +57,12 @@ impl StreamLeader {
         }
     }
 
-    /// The deadlines up to this time are due, whenever this replica has applied them.
+    /// Returns the wall-clock time up to which deadlines are due, regardless of when this replica applied them.
     fn overdue_ms(&self) -> i64 {
         self.log.wall_ms().saturating_sub(if planted::is(Bug::ExpiryTrustsClock) { 0 } else { OVERDUE_MS })
     }
 
-    /// Returns when the next batch may follow.
+    /// Expires one batch of due deadlines, and returns how long to wait before the next batch.
     async fn expire_due(&self) -> Result<Duration> {
         let due = self.log.local.raft().deadlines(|all| all.due(self.overdue_ms(), EXPIRED_PER_APPLY_MAX));
         if due.is_empty() {
@@ -66,7 +70,7 @@ impl StreamLeader {
         }
 
         let is_full = due.len() == EXPIRED_PER_APPLY_MAX;
-        let _alone = self.write_due_markers(&due).await?;
+        let _guard = self.write_due_markers(&due).await?;
         self.log.change(Command::Deadline(DeadlineCommand::Expire(due))).await?;
         Ok(if is_full || self.log.has_expired() { Duration::ZERO } else { BATCH_INTERVAL })
     }
@@ -76,7 +80,8 @@ impl StreamLeader {
         Ok(Outcome::Lifetime(Report(self.lifetime_now(of)?)))
     }
 
-    /// As this replica has it; `None` if the record is gone, or the log has expired.
+    /// Returns the lifetime of a record or of the log from local state, without confirming leadership. Returns `None`
+    /// if the record no longer exists or the log has expired.
     pub(super) fn lifetime_now(&self, of: Expiring) -> Result<Option<Lifetime>> {
         let (is_alive, deadline) = self
             .log
@@ -84,7 +89,7 @@ impl StreamLeader {
         let Some(deadline) = deadline.filter(|_| is_alive) else { return Ok(is_alive.then(Lifetime::default)) };
 
         let left_ms = self.log.local.raft().deadlines(|all| all.left(deadline.generation, self.log.wall_ms()));
-        // An entry between the two reads may have replaced the deadline.
+        // A Raft entry applied between the two reads above may have replaced the deadline.
         if left_ms.is_none() && deadline.ttl_ms.is_some() {
             return Err(CallError::Retry);
         }

@@ -1,5 +1,6 @@
-//! Finds the records of keys in an indexed log that is led here, with their deadlines and values.
-//! Invariant: a majority confirms the leader first, so no answer is stale.
+//! Looks up Redis strings on the leader of their log, using the state machine's in-memory index of keys.
+//!
+//! Invariant: a quorum confirms the leader before each lookup, so no response is stale.
 use bytes::Bytes;
 use model::named::Report;
 use model::stream::Expiring;
@@ -9,7 +10,8 @@ use crate::delivery::proposals::Result;
 use crate::rpc::streams::{CallError, KeyedRecord, Outcome};
 
 impl StreamLeader {
-    /// A record that is replaced meanwhile makes the gateway ask again.
+    /// Finds the current record for each key digest. With `with_values`, also returns the values of the records found,
+    /// in order. Fails with `Retry` if a record is replaced during the lookup.
     pub(crate) async fn find_keys(&self, keys: &[u128], with_values: bool) -> Result<(Outcome, Vec<Bytes>)> {
         self.log.confirm().await?;
         let mut records = Vec::with_capacity(keys.len());

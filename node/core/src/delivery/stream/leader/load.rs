@@ -1,4 +1,9 @@
-//! The leader's side of filling a stream from a backup. Invariant: only a loading log takes records from here.
+//! Restores a stream from a backup, on the leader (ADR 018, `model/partition/load`).
+//!
+//! `Begin` gives a new stream the offsets of its backup, `Records` relocates batches to those offsets, and `End`
+//! installs the ids and cursors with one command. Until then the log is *loading*, and sealed for clients.
+//!
+//! Invariant: only a loading log accepts records by this path.
 use bytes::Bytes;
 use model::cursor::ackset::AckSetRefusal;
 use model::partition::{MovedBatch, Relocation};
@@ -15,6 +20,7 @@ use crate::rpc::streams::{CallError, LoadStep, Outcome};
 const MALFORMED: CallError = CallError::Refused(StreamRefusal::Invalid(AckSetRefusal::Ranges));
 
 impl StreamLeader {
+    /// Performs the `LoadStep` that is encoded in the first of `parts`. Every step is safe to repeat.
     pub(crate) async fn load(&self, parts: Vec<Bytes>) -> Result<Outcome> {
         if !self.log.is_open() {
             return Err(CallError::Retry);
@@ -37,14 +43,16 @@ impl StreamLeader {
                     _ => Err(CallError::Retry),
                 }
             }
-            // The entry may be large, so a repetition writes none.
+            // The load has already ended, so this is a retry. The Raft entry may be large; do not write it again.
             LoadStep::End(_) if !is_loading => Ok(Outcome::Changed(0)),
             LoadStep::End(contents) => self.log.change(Command::EndLoad(contents)).await,
         }
     }
 }
 
-/// The batches get an epoch of this log, in which Kafka's consumers look for truncation (KIP-320).
+/// Builds the relocation that stores `batches` at their original offsets. Returns `None` if there are no batches or one
+/// is malformed. The batches get `epoch`, a leader epoch of the new log, because Kafka consumers use the epoch to
+/// detect truncation (KIP-320).
 fn relocation(batches: Vec<Vec<u8>>, after: u64, epoch: i32) -> Option<Relocation> {
     let mut from = None;
     let mut to = 0;

@@ -1,5 +1,5 @@
-//! Finds records by id or time in a log that is led here. The result of a search holds for ever, since committed
-//! records keep their offsets and ids.
+//! Translates record ids and times into offsets on the leader. Committed records keep their offsets and ids, so a
+//! position that has been found stays valid.
 use model::level::Level;
 use model::record::BatchFacts;
 use model::stream::{self, Id, Place, Position};
@@ -12,9 +12,9 @@ use crate::rpc::queues::SeekTo;
 use crate::rpc::streams::CallError;
 
 impl StreamLeader {
-    /// The offset of a mark, from the log start to the last stable offset.
-    pub(super) async fn locate(&self, mark: RangeBound) -> Result<i64> {
-        let position = match mark {
+    /// Resolves `bound` to an offset between the log start and the last stable offset.
+    pub(super) async fn locate(&self, bound: RangeBound) -> Result<i64> {
+        let position = match bound {
             RangeBound::Offset(offset) => SeekTo::Offset(offset),
             RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
             RangeBound::Id(id) => return self.locate_id(id).await,
@@ -24,6 +24,7 @@ impl StreamLeader {
         self.log.machine(|machine| offset.min(machine.last_stable_offset()))
     }
 
+    /// Returns the offset at which the ids reach `id`, or the last stable offset if all ids are smaller.
     async fn locate_id(&self, id: Id) -> Result<i64> {
         let time_ms = i64::try_from(id.ms).unwrap_or(i64::MAX);
         let (place, earliest, applied) = self.log.machine(|machine| {
@@ -38,13 +39,14 @@ impl StreamLeader {
             Place::ByTime { from, to } => (from, to),
         };
 
+        // A client that pages through the stream continues right after the last id of a page, which needs no scan.
         let previous = id.previous().and_then(|previous| self.cache.lock().ends.get(&previous).copied());
         if let Some(previous) = previous.filter(|previous| (from..to).contains(previous)) {
             return Ok(previous + 1);
         }
         let Some(from) = earliest.map(|earliest| earliest.max(from)).filter(|from| *from < to) else { return Ok(to) };
 
-        // Within one millisecond, the id's second part is the offset plus one.
+        // In this range, the sequence part of an id is the offset plus one, which orders the ids of one millisecond.
         let by_sequence = i64::try_from(id.seq).unwrap_or(i64::MAX) - 1;
         let mut found = to;
         let look = |batch: StoredBatch| {
@@ -61,7 +63,7 @@ impl StreamLeader {
         Ok(found)
     }
 
-    /// The position of the record at `offset`, if it is there.
+    /// Returns the position of the record at `offset`, or `None` if the stable part of the log has no such record.
     async fn position(&self, offset: i64) -> Result<Option<Position>> {
         if !self.log.machine(|machine| machine.stream().has(offset, machine.stable_extent()))? {
             return Ok(None);
@@ -69,7 +71,7 @@ impl StreamLeader {
         Ok(self.log.entries(&[offset], 0).await?.entries.pop().map(|entry| entry.position))
     }
 
-    /// The positions of those ids that have a record.
+    /// Returns the positions of the records with these ids, and omits ids that have no record.
     pub(crate) async fn positions(&self, ids: &[Id]) -> Result<Vec<Position>> {
         let mut found = Vec::new();
         for id in ids {
@@ -79,7 +81,8 @@ impl StreamLeader {
         Ok(found)
     }
 
-    /// From storage level 5 on, a cursor with leases may start at an offset that its log has yet to reach.
+    /// Resolves the requested start of a named cursor to an offset and the id before it. From storage level 5 on, a
+    /// cursor with leases, such as a JetStream consumer, may start beyond the end of the log.
     pub(crate) async fn start_at(&self, start: CursorStart, has_leases: bool) -> Result<stream::Start> {
         let may_lie_ahead = has_leases && self.log.context.image().require(Level::V5).is_ok();
         Ok(match start {

@@ -1,5 +1,7 @@
-//! Removes the records of a stream that are older than its rules allow, but for those that never expire.
-//! Invariant: a leader looks at a record that never expires once, so the cost of a round does not grow with them.
+//! Enforces the maximum age of a JetStream stream. Usually the leader trims a prefix of the log. If the stream uses
+//! delete markers, or the prefix has records that never expire, the leader evicts records individually.
+//!
+//! Invariant: a leader examines a never-expiring record only once, so such records do not slow down later rounds.
 use std::ops::Range;
 use std::time::Duration;
 
@@ -14,11 +16,13 @@ use crate::delivery::RangeBound;
 use crate::delivery::proposals::Result;
 use crate::rpc::streams::CallError;
 
-/// How long one call removes records singly, since a client's request may wait for it.
+/// The time limit for one round of evicting individual records. A client's request may be waiting for the round.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl StreamLeader {
-    /// Returns the ms until the oldest record that stays will be too old; `i64::MAX` if there is none to wait for.
+    /// Removes records that exceed the stream's maximum age. Returns the milliseconds until the next call is due: 0
+    /// after a removal, otherwise the time until the oldest record expires, or `i64::MAX` if there is no record to wait
+    /// for.
     pub(crate) async fn trim_by_age(&self) -> Result<i64> {
         let age_ms =
             self.log.context.image.borrow().subject_stream(&self.log.queue).and_then(|stream| stream.limits.age_ms);
@@ -53,12 +57,13 @@ impl StreamLeader {
         Ok(0)
     }
 
-    /// Removes the first records of `aged` that may expire, behind their markers.
+    /// Evicts the records in `aged`, except those that never expire, after writing their delete markers. Stops early
+    /// once `EVICTION_TIMEOUT` has passed.
     async fn evict_aged(&self, mut aged: Range<i64>) -> Result<()> {
         let until = Instant::now() + EVICTION_TIMEOUT;
         while !aged.is_empty() && Instant::now() < until {
             let (expiring, end) = self.log.machine(|machine| first_expiring(machine, &aged))?;
-            let _alone = self.write_markers(&expiring).await?;
+            let _guard = self.write_markers(&expiring).await?;
             if !expiring.is_empty() {
                 let ranges = Ranges::of(expiring.iter().map(|offset| (*offset, offset + 1)));
                 self.log.proposals.run(Command::Evict(ranges)).await?;
@@ -72,7 +77,8 @@ impl StreamLeader {
     }
 }
 
-/// The offsets of the records that may expire in a bounded first part of `aged`, and the end of that part.
+/// Examines the first `EXPIRED_PER_APPLY_MAX` records in `aged`. Returns the offsets of those that may expire, and the
+/// offset at which to continue.
 fn first_expiring(machine: &PartitionMachine, aged: &Range<i64>) -> (Vec<i64>, i64) {
     let stream = machine.stream();
     let mut present = stream.present(aged.start.max(machine.log_start()), aged.end).flat_map(|(from, to)| from..to);

@@ -1,4 +1,6 @@
-//! Reads pages of a log that is led here, forwards and backwards. Removed records are left out.
+//! Reads pages of records on the leader: by range, by subject or by offset.
+//!
+//! Invariant: a page omits removed records and is in ascending order. For a backward read, the gateway reverses it.
 use std::ops::Range;
 
 use model::subject;
@@ -11,7 +13,7 @@ use crate::delivery::subject_index::Matches;
 use crate::delivery::{Page, RangeBound, ReadRange, ReadWatermark};
 use crate::rpc::streams::CallError;
 
-/// The records of one search. Each may lie far from the others, and cost a read of its own.
+/// The maximum number of records that one search returns. Matches may lie far apart and each need a separate read.
 const FOUND_MAX: usize = 1_024;
 
 impl StreamLeader {
@@ -19,7 +21,7 @@ impl StreamLeader {
         if span.confirmed {
             self.log.confirm().await?;
         }
-        // Whatever is appended from here on wakes the reader.
+        // Take the watermark before reading, so that any record appended from now on ends the client's next wait.
         let seen = self.log.machine(seen)?;
         let from = self.locate(span.from).await?;
         let to = self.end_as_seen(self.locate(span.to).await?, seen)?.max(from);
@@ -43,6 +45,8 @@ impl StreamLeader {
         Ok(Page { entries, rest, left, seen })
     }
 
+    /// Returns one page of the records in `span` whose subject matches `pattern`. The work is bounded, so the page may
+    /// be empty although its `rest` has matches.
     pub(crate) async fn search(&self, span: ReadRange, pattern: &str) -> Result<Page> {
         if pattern == subject::REST {
             return self.read(span).await;
@@ -51,7 +55,8 @@ impl StreamLeader {
             self.log.confirm().await?;
         }
         let seen = self.log.machine(seen)?;
-        // The end is open, or a key whose record is just being replaced would seem to have none.
+        // Leave an open end unresolved. Otherwise a key that is overwritten right now would seem to have no record: the
+        // old record is removed, and the new record lies beyond the resolved end.
         let end = if span.to == RangeBound::END { i64::MAX } else { self.locate(span.to).await? };
         let within = self.locate(span.from).await?..self.end_as_seen(end, seen)?;
         let count = span.count.clamp(1, FOUND_MAX);
@@ -59,7 +64,8 @@ impl StreamLeader {
             self.index.matching(&[pattern.to_owned()], within, count, span.backwards).await?;
 
         let mut fetched = self.log.entries(&offsets, PAGE_BYTES).await?;
-        // The log can only be read forwards, so fewer records are tried until they fit into one page.
+        // A backward search needs the last matches, but the log can only be read forward. Drop the earliest matches
+        // until the remainder fits into one page.
         while span.backwards && fetched.stopped_at.is_some() {
             offsets.drain(..offsets.len() - fetched.entries.len().min(offsets.len() / 2).max(1));
             rest.end = offsets[0];
@@ -68,7 +74,7 @@ impl StreamLeader {
         let Fetched { entries, stopped_at } = fetched;
         rest.start = stopped_at.unwrap_or(rest.start);
 
-        // The successor of a key's record that was replaced during the read must not be missed.
+        // If a key's record was replaced during the read, the gateway must retry to find the new record.
         let misses_key = stopped_at.is_none() && entries.len() < offsets.len() && !subject::has_wildcard(pattern);
         if misses_key && self.log.machine(|machine| machine.stream().limits().is_indexed)? {
             return Err(CallError::Retry);
@@ -76,12 +82,15 @@ impl StreamLeader {
         Ok(Page { entries, left: rest.end.abs_diff(rest.start), rest, seen })
     }
 
-    /// A start behind an open transaction is located at the last stable offset. If that transaction ends during the
-    /// read, the span must not reach the records before the start that was asked for.
+    /// Limits `end` to the last stable offset in `seen`, if the log has transactions.
+    ///
+    /// A start bound beyond an open transaction resolves to the last stable offset. If the transaction ended during the
+    /// read, a later end would let the range include records from before the requested start.
     fn end_as_seen(&self, end: i64, seen: ReadWatermark) -> Result<i64> {
         self.log.machine(|machine| if machine.has_transactions() { end.min(seen.next) } else { end })
     }
 
+    /// Reads the first `count` records in `range`, or as many of them as fit into one page.
     async fn first_of(&self, range: Range<i64>, count: usize) -> Result<Fetched> {
         let mut wanted: Vec<i64> = self.log.machine(|machine| {
             machine.stream().present(range.start, range.end).flat_map(|(from, to)| from..to).take(count + 1).collect()
@@ -92,8 +101,8 @@ impl StreamLeader {
         Ok(Fetched { stopped_at: fetched.stopped_at.or(beyond), ..fetched })
     }
 
-    /// The records ascend, and the read stops at the offset of the earliest. The log can only be read forwards, so
-    /// fewer records are tried until they fit into one page.
+    /// Reads up to `count` records from the end of `range`, in ascending order. `stopped_at` is the lowest offset
+    /// covered. The log can only be read forward, so the count is reduced until the records fit into one page.
     async fn last_of(&self, range: Range<i64>, mut count: usize) -> Result<Fetched> {
         loop {
             let first = self
@@ -108,6 +117,7 @@ impl StreamLeader {
         }
     }
 
+    /// Reads the records at the ascending `offsets`. The page's `rest` starts at the first offset that did not fit.
     pub(crate) async fn fetch(&self, offsets: &[i64]) -> Result<Page> {
         let Fetched { entries, stopped_at } = self.log.entries(offsets, PAGE_BYTES).await?;
         Ok(Page { entries, rest: stopped_at.unwrap_or(i64::MAX)..i64::MAX, left: 0, seen: self.log.machine(seen)? })

@@ -1,4 +1,5 @@
-//! Answers the long polls of gateways that wait for new records, or for a due message of a named cursor.
+//! Serves the long polls with which gateways wait for new records, or for a named cursor to have a message to deliver.
+//! A poll writes nothing to the log.
 use std::time::Duration;
 
 use model::partition::PartitionMachine;
@@ -12,9 +13,13 @@ use crate::delivery::served_log::POLL_TIMEOUT;
 use crate::rpc::streams::{CallError, Outcome, ReadWatermark};
 
 impl StreamLeader {
-    /// Waits until the stable part of the log has grown since `seen`; or until the cursor has a due message, or unread
-    /// ones and something has happened since.
+    /// Waits up to `POLL_TIMEOUT`, and returns `Woken(true)` if the gateway should request messages again.
+    ///
+    /// Without `cursor`, the wait ends when the last stable offset passes `seen`. With `cursor`, it ends when a message
+    /// is due for redelivery, or when the cursor has credit and unread messages and a Raft entry has been applied since
+    /// `seen`.
     pub(crate) async fn wait(&self, cursor: Option<&str>, seen: ReadWatermark) -> Result<Outcome> {
+        // Yields the time until the next check: zero to wake the gateway now, or `None` if the cursor is missing.
         let until_news = |machine: &PartitionMachine| {
             let Some(name) = cursor else {
                 return Some(if machine.last_stable_offset() > seen.next { Duration::ZERO } else { POLL_TIMEOUT });
@@ -36,6 +41,7 @@ impl StreamLeader {
                         timeout(pause, news.changed()).await.unwrap_or(Ok(())).map_err(|_| CallError::Retry)?
                     }
                     None => {
+                        // A deposed leader may not know a new cursor, so confirm leadership before rejecting.
                         return self.log.confirmed(until_news).await?.map(drop).ok_or(StreamRefusal::NoCursor.into());
                     }
                 }
@@ -46,7 +52,8 @@ impl StreamLeader {
             return woken.map(|()| Outcome::Woken(true));
         }
 
-        // No entry tells an ordered cursor that the node's budget lets it look further ahead; only a take finds out.
+        // A cursor that is ordered by key may be waiting for the node's budget to let it read further ahead. No Raft
+        // entry announces free budget, so wake the gateway, whose next request for messages finds out.
         let is_blocked = |machine: &PartitionMachine| {
             cursor.and_then(|name| machine.stream().cursor(name)).is_some_and(|(_, cursor)| {
                 cursor.rules().ordered_by.is_some() && cursor.unread(machine.stable_extent()).next().is_some()
