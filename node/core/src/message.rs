@@ -1,5 +1,10 @@
-//! Converts between AMQP messages and Kafka records, for publishing, delivery and dead-lettering. Invariant: properties
-//! keep their exact bytes unless a rule of the queue changes them; a Kafka client's record is a message like any other.
+//! The message format that all protocols share. Every message is stored as a Kafka record. This file converts between
+//! records and AMQP messages, for publishing, delivery and dead-lettering: the body is the record's value, and the
+//! exchange, routing key and properties are record headers. If a consumer's protocol cannot carry all of a record, the
+//! rest goes into an *envelope*, which is built for that delivery (`envelope.rs`).
+//!
+//! Invariants: AMQP properties keep their exact bytes unless a rule of the queue changes them. A record that a Kafka
+//! client has produced is a message like any other.
 
 mod deaths;
 pub mod envelope;
@@ -20,57 +25,61 @@ pub use deaths::Death;
 pub use headers::tabulate;
 use headers::{AmqpHeaders, Role, as_headers};
 
-/// Record header: the exchange that a message was published to.
+/// The record header that holds the exchange to which a message was published.
 pub const EXCHANGE: &[u8] = b"amqp.exchange";
-/// Record header: its routing key.
+/// The record header that holds a message's routing key.
 pub const ROUTING_KEY: &[u8] = b"amqp.routing-key";
-/// Record header: its properties, byte by byte.
+/// The record header that holds a message's AMQP properties in their original encoding.
 pub const PROPERTIES: &[u8] = b"amqp.properties";
-/// Record header: the name of the field of a Redis entry that is the record's value.
+/// The record header that names which field of a Redis stream entry is stored as the record's value.
 pub const REDIS_VALUE: &[u8] = b"redis.value";
-/// The header by which NATS' clients mark the deletion of a key.
+/// The header by which NATS clients mark the deletion of a key in a key-value bucket.
 pub const KEY_OPERATION: &[u8] = b"KV-Operation";
-/// The header of a delete marker, which stands for the expired messages of its subject.
+/// The header that identifies a JetStream delete marker, a record that replaces the expired messages of its subject.
 pub const MARKER_REASON: &[u8] = b"Nats-Marker-Reason";
-/// The header in which a NATS client gives its message a TTL. From another door it has no effect.
+/// The header in which a NATS client gives its message a TTL. It has no effect when sent through another protocol.
 pub const MESSAGE_TTL: &[u8] = b"Nats-TTL";
-/// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
+/// The record header that stores `Content::new_deaths`.
 const NEW_DEATHS: &[u8] = b"amqp.new-deaths";
-/// Record header, once for each key in the header BCC.
+/// The record header that holds one routing key of the AMQP header `BCC`. It is repeated for each key.
 const BLIND_KEY: &[u8] = b"amqp.bcc";
 /// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
 pub const RESERVED: &[u8] = b"amqp.";
-/// Message header: the key of a record that a Kafka client made.
+/// The AMQP header in which consumers see the key of a record that a Kafka client has produced.
 const KAFKA_KEY: &[u8] = b"kafka.key";
-/// The header of a delivery, or the field of an entry, that names its [`envelope`].
+/// The message header, or the field of a Redis stream entry, that marks a delivery as an envelope (see `envelope.rs`).
 pub const ENVELOPE: &[u8] = b"flotilla.envelope";
-/// Decompressed bytes of one batch, for producers and for every reader alike. Clients limit a batch by its bytes before
-/// compression, to what they may send in one request.
+/// The maximum decompressed size of one batch, for producers and readers alike. It exceeds the largest Kafka request,
+/// because clients limit a batch's uncompressed size to what they may send in one request.
 pub const BATCH_BYTES_MAX: usize = 128 << 20;
 const _: () = assert!(BATCH_BYTES_MAX > wire::kafka::frame::MAX_FRAME_BYTES);
 
+/// A message in its AMQP form, with the additional data that is needed to store it as a record again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Content {
     /// The exchange that the message was published to; empty for the default exchange.
     pub exchange: ShortStr,
     pub routing_key: ShortStr,
     pub properties: RawProperties,
-    /// The key of its record, which every copy keeps. An AMQP publisher gives none.
+    /// The record's key, which is preserved when the message is copied. `None` for a message from an AMQP publisher.
     pub key: Option<Bytes>,
     pub body: Bytes,
-    /// How many leading entries of `x-death` the cluster added. Set only if the message was published with that header.
+    /// How many leading entries of the `x-death` header this cluster has added. Set only if the publisher supplied an
+    /// `x-death` header of its own.
     pub new_deaths: Option<usize>,
-    /// The keys of the header BCC. Consumers do not see them, but they route the message's dead letter.
+    /// The routing keys of the `BCC` header. Consumers do not see them, but they apply when the message is
+    /// dead-lettered.
     pub blind_keys: Vec<ShortStr>,
-    /// The headers of its record that its table cannot hold, which every copy keeps. An AMQP publisher gives none.
+    /// The record headers that an AMQP header table cannot hold, which are preserved when the message is copied. Empty
+    /// for a message from an AMQP publisher.
     pub other_headers: Headers,
 }
 
 impl Content {
-    /// A batch of one record.
+    /// Encodes the message as a Kafka batch with one record.
     ///
     /// # Errors
-    /// [`BatchError::TooLarge`].
+    /// Returns `BatchError::TooLarge` if the message does not fit into a batch.
     pub fn to_batch(&self, timestamp_ms: i64) -> Result<Bytes, BatchError> {
         let application: Vec<_> = self.other_headers.clone().chain(as_headers(&self.properties)).collect();
         let mut headers: Vec<(&[u8], Option<&[u8]>)> = vec![
@@ -87,8 +96,8 @@ impl Content {
         batch.build()
     }
 
-    /// The message at `offset`; `None` if it is compacted away or unreadable. A Kafka client's record gets `queue` as
-    /// its routing key.
+    /// Decodes the message at `offset` of `batch`. Returns `None` if the record is compacted away or unreadable. A
+    /// record without a routing key, such as a Kafka client's, gets `queue` as its routing key.
     pub fn from_batch(batch: &Bytes, offset: i64, queue: &str) -> Option<Self> {
         Some(Self::from_record(record(batch, offset)?, queue))
     }
@@ -97,13 +106,15 @@ impl Content {
         Self::with_origin(record, queue).0
     }
 
-    /// Also returns whether the message is as an AMQP client has published it.
+    /// Converts a record to a message. The flag is true if the record is exactly what an AMQP client published: it has
+    /// no key or extra headers, and has not been dead-lettered.
     fn with_origin(record: Record, queue: &str) -> (Self, bool) {
         let mut amqp = AmqpHeaders::default();
         let extra = record.headers.clone().filter(|header| amqp.read(header) == Role::Extra).count();
         let is_published = amqp.properties.is_some() && extra == 0 && record.key.is_none() && !amqp.has_died;
 
-        // A subject is the routing key too, and `x-death` has it once that is replaced.
+        // The key needs no header of its own if the consumer sees it elsewhere. A NATS subject is both the key and the
+        // routing key, and appears in `x-death` once dead-lettering has replaced the routing key.
         let is_key_shown = record.key.as_ref().is_none_or(|key| {
             let is_routing_key = amqp.routing_key.as_ref().is_some_and(|shown| shown.as_bytes() == key);
             is_routing_key || (amqp.has_died && key.len() <= u8::MAX.into())
@@ -127,7 +138,7 @@ impl Content {
         (content, is_published)
     }
 
-    /// The keys that it is routed by: its own, and those of the headers CC and BCC.
+    /// Returns all keys by which the message is routed: its routing key, and the keys in its `CC` and `BCC` headers.
     pub fn routing_keys(&self) -> Vec<ShortStr> {
         let mut keys = self.visible_keys();
         keys.extend(self.blind_keys.iter().cloned());
@@ -141,23 +152,25 @@ impl Content {
     }
 }
 
-/// Marks a batch, so that its log's next leader recognises it when it is resent. Kafka clients ignore epoch and
-/// sequence without a producer id.
+/// Gives a batch a random mark, by which the log's next leader recognizes the batch if it is resent. The mark is stored
+/// in the producer epoch and sequence, which Kafka clients ignore in a batch without a producer id.
 pub fn marked(batch: BatchBuilder) -> BatchBuilder {
     let high = rand::random::<u16>() >> 1;
     let low = rand::random::<u32>() >> 1;
     batch.producer(-1, high.cast_signed(), low.cast_signed())
 }
 
-/// Whether a batch is [`marked`]: a node has built it, not a Kafka client. Some clients leave both numbers at zero.
+/// Returns whether a batch carries the mark of `marked`, which means that a node built it and not a Kafka client. Zeros
+/// do not count as a mark, because some clients leave the epoch and the sequence at zero.
 pub fn is_marked(batch: &[u8]) -> bool {
     BatchHeader::parse(batch).is_ok_and(|header| {
         header.producer_id == NO_PRODUCER && (header.producer_epoch > 0 || header.base_sequence > 0)
     })
 }
 
-/// Removes each `user_id` other than `user` from the properties that a batch's records carry. Every header of that name
-/// is judged, whichever of them a reader takes.
+/// Removes every `user_id` other than `user` from the AMQP properties in a batch's records, so that a producer cannot
+/// pose as another user. If a record repeats the properties header, all copies are checked, since a reader might use
+/// any of them.
 pub fn without_foreign_user_ids(batch: &Batch, user: &str) -> Result<Batch, BatchError> {
     batch.with_header_values(BATCH_BYTES_MAX, |header| {
         if header.key != PROPERTIES {
@@ -169,7 +182,7 @@ pub fn without_foreign_user_ids(batch: &Batch, user: &str) -> Result<Batch, Batc
     })
 }
 
-/// The routing keys that the header CC or BCC lists.
+/// Returns the routing keys that are listed in `header`, which is `CC` or `BCC`.
 pub fn keys_in(properties: &Properties, header: &str) -> Vec<ShortStr> {
     match properties.headers.as_ref().and_then(|headers| headers.get(header)) {
         Some(Value::Array(keys)) => keys.iter().filter_map(as_key).collect(),
@@ -177,7 +190,8 @@ pub fn keys_in(properties: &Properties, header: &str) -> Vec<ShortStr> {
     }
 }
 
-/// A routing or binding key as exchanges compare it. A byte that is not UTF-8 becomes a character for private use.
+/// Converts a routing or binding key to the text that exchanges compare. Each byte that is not valid UTF-8 becomes a
+/// Unicode private-use character.
 pub fn key_text(key: &ShortStr) -> Cow<'_, str> {
     if let Some(text) = key.to_str() {
         return text.into();
@@ -191,7 +205,8 @@ pub fn key_text(key: &ShortStr) -> Cow<'_, str> {
     text.into()
 }
 
-/// The offset of each record of a batch, with the bytes of its body. Empty if the batch cannot be read.
+/// Returns the offset and the body size in bytes of each record in a batch. The result is empty if the batch is
+/// unreadable.
 pub fn body_sizes(batch: &Bytes) -> Vec<(i64, u64)> {
     let Ok(records) = view::records(batch.clone()) else {
         return Vec::new();
@@ -202,15 +217,15 @@ pub fn body_sizes(batch: &Bytes) -> Vec<(i64, u64)> {
         .collect()
 }
 
-/// The record at `offset` of a batch. `None` if there is none: compacted away, or a batch that cannot be read.
+/// Returns the record at `offset` of a batch, or `None` if the record is compacted away or the batch is unreadable.
 pub fn record(batch: &Bytes, offset: i64) -> Option<Record> {
     let batch = Batch::take(&mut batch.clone()).ok()?;
     let mut records = batch.records(BATCH_BYTES_MAX).ok()?;
     records.find_map(|record| record.ok().filter(|record| record.offset == offset))
 }
 
-/// Builds properties from the headers, key and timestamp of a record that carries no AMQP properties. Also returns the
-/// headers that they cannot hold.
+/// Builds AMQP properties from the headers, key and timestamp of a record that carries none. Also returns the record
+/// headers that an AMQP header table cannot hold.
 fn foreign_properties(record: &Record) -> (RawProperties, Headers) {
     let all = record.headers.clone().chain(key_header(record));
     let (headers, others) = tabulate(&Table::default(), all, text_or_bytes);
@@ -218,8 +233,8 @@ fn foreign_properties(record: &Record) -> (RawProperties, Headers) {
     (Properties { headers, timestamp, ..Properties::default() }.to_raw(), others)
 }
 
-/// Adds to a record's properties what a writer has put beside them: headers, and a `key`. Also returns the headers that
-/// they cannot hold.
+/// Extends a record's `stored` AMQP properties with `key` and with the extra record headers that its producer has
+/// added. Also returns the record headers that an AMQP header table cannot hold.
 fn widened(stored: &RawProperties, record: &Record, key: Option<Header>) -> (RawProperties, Headers) {
     let mut amqp = AmqpHeaders::default();
     let extra = record.headers.clone().filter(|header| amqp.read(header) == Role::Extra);
@@ -229,7 +244,8 @@ fn widened(stored: &RawProperties, record: &Record, key: Option<Header>) -> (Raw
     (properties.to_raw(), others)
 }
 
-/// A record's key as a header, unless the record has that header already, as a copy does.
+/// Returns the record's key as a `kafka.key` header. Returns `None` if the record has no key, or already has that
+/// header, as a copied message does.
 fn key_header(record: &Record) -> Option<Header> {
     let key = Header { key: Bytes::from_static(KAFKA_KEY), value: Some(record.key.clone()?) };
     (!record.headers.clone().any(|header| header == key)).then_some(key)

@@ -1,4 +1,9 @@
-//! The requests and responses that nodes exchange. The module `peer` transports them.
+//! The requests and responses that nodes exchange, with one file for each subject. This module only defines and encodes
+//! them; the module `peer` transports them.
+//!
+//! Nodes of different releases exchange these types during a rolling upgrade, so existing encodings must not change.
+//! Where a comment names a *peer format* (the version of the protocol between nodes) or a *storage level* (the
+//! cluster's version of replicated data), the item is used only from that version on.
 pub mod archive;
 pub mod backups;
 pub mod channels;

@@ -1,4 +1,4 @@
-//! What the nodes ask and tell each other about their part in the archive. Plain data, no behaviour.
+//! Requests and reports that nodes exchange about their work on the archive. This file contains only data types.
 use model::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

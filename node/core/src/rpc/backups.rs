@@ -1,5 +1,5 @@
-//! What a node tells of its part in a backup, on its admin port and to peers, and what the archiver asks of it.
-//! Plain data. All but the frames are encoded with field names (`model::named`).
+//! The archiver's requests to a node during a backup, and the reports that the node returns to peers and on its admin
+//! port. All types except `Frames` are encoded with field names (`model::named`).
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 

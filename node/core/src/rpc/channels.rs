@@ -1,4 +1,4 @@
-//! What a node tells others of its AMQP channels and their consumers. Plain data, encoded by `storage::codec`.
+//! A node's report of its AMQP channels and their consumers to other nodes. The types are encoded by `storage::codec`.
 use std::collections::BTreeMap;
 
 use model::{GroupId, NodeId};

@@ -1,4 +1,4 @@
-//! The client connections of all protocols, as a node reports them. Plain data.
+//! A node's report of its client connections and their traffic, for all protocols.
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! What the leader of a log tells operators about its cursors. Plain data; the answers travel as `Report`s.
+//! The reports that a log's leader gives about its cursors, for operators' tools. They are encoded with field names, as
+//! `model::named::Report`. A cursor *with leases* redelivers unacknowledged messages after a timeout, as JetStream
+//! consumers and Kafka share groups do.
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::named::is_default;
@@ -9,33 +11,35 @@ use utoipa::ToSchema;
 
 use super::tools::{HotKey, RecordView};
 
-/// Which cursors to report; by default all.
+/// Selects the cursors to report. The default selects all cursors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
     pub topic: Option<TopicId>,
     pub name: Option<String>,
-    /// Unless it is empty, only the cursors of share groups in these logs, without ages. From peer format 18 on.
+    /// If not empty, selects only the cursors of share groups in these logs, and omits the ages of their messages.
+    /// Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shares_of: BTreeSet<GroupId>,
 }
 
-/// A consumer that waits for the messages of a log or holds some, or a cursor with leases.
+/// An active user of a log: a consumer that waits for messages or holds some, or a cursor with leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ActiveConsumer {
     pub log: GroupId,
-    /// The same on every node.
+    /// Identifies the consumer. Every node reports the same id for the same consumer.
     pub id: u128,
 }
 
-/// A log whose leader has a majority. It is reported without cursors too, so that none is missed in silence.
+/// The report of a log whose leader has a quorum. A log without cursors is reported too, so that the receiver can tell
+/// when a log is missing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LedLog {
     pub log: GroupId,
     pub cursors: Vec<LogCursor>,
-    /// For the log of a queue, how long its oldest message has waited. From peer format 18 on.
+    /// For the log of a queue, how long the oldest message has waited. Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub queue_lag_seconds: Option<f64>,
-    /// For a stream that counts its bytes; without the times of its records. From peer format 18 on.
+    /// The size of a stream that counts its bytes, without the timestamps of its records. Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub usage: Option<Usage>,
 }
@@ -44,18 +48,19 @@ pub struct LedLog {
 pub struct LogCursor {
     pub name: String,
     pub rules: BTreeMap<String, String>,
-    /// Only a leader has them.
+    /// The cursor's statistics, or `None` if the report does not come from the log's leader.
     pub figures: Option<CursorFigures>,
-    /// Both from peer format 18 on.
+    /// Whether the cursor redelivers unacknowledged messages after a timeout. This field and `is_ephemeral` require
+    /// peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_leases: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_ephemeral: bool,
-    /// Only a leader has them, and only of a named cursor with leases. From peer format 18 on.
+    /// The delivery state of a named cursor with leases. Only the leader reports it. Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deliveries: Option<CursorDeliveries>,
-    /// Of a share group's cursor, the offset of its oldest unfinished record, or else of its next one. From peer
-    /// format 18 on.
+    /// For a share group's cursor, the offset of the oldest unfinished record, or of the next record if all are
+    /// finished. Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub share_start: Option<i64>,
 }
@@ -63,7 +68,8 @@ pub struct LogCursor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorDeliveries {
     pub leases: LeasesView,
-    /// The pulls that wait, at all nodes. Below storage level 5 the leader does not know them.
+    /// The number of waiting pulls across all gateways. `None` below storage level 5, where the leader does not track
+    /// them.
     pub pulls: Option<usize>,
 }
 
@@ -100,7 +106,7 @@ pub struct CursorFigures {
 }
 
 impl CursorFigures {
-    /// The pending messages that still have their record.
+    /// Returns the number of pending messages whose record is still in the log.
     pub fn in_flight(&self) -> u64 {
         self.pending.saturating_sub(self.pending_without_record)
     }
@@ -143,17 +149,17 @@ pub enum CursorBound {
     Letters,
 }
 
-/// The log of Redis' strings, as its leader has applied it.
+/// The state of the log that stores Redis strings, as its leader has applied it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StringsState {
-    /// 0 while a restore loads the log.
+    /// The number of keys, or 0 while a restore loads the log.
     pub keys: u64,
     pub bytes: u64,
-    /// How much of the nearest bound is used.
+    /// The used percentage of whichever limit is closest to being reached.
     pub percent: u8,
-    /// A restore has begun and not ended, so the log takes no write.
+    /// Whether a restore is in progress, during which the log rejects writes.
     pub is_restoring: bool,
-    /// The version of the limits that the log obeys.
+    /// The version of the limits that the log currently enforces.
     pub version: u64,
 }
 

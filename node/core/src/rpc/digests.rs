@@ -1,5 +1,5 @@
-//! What nodes tell each other in order to compare the replicas of the controller and of coordinator shards.
-//! Plain data, encoded with field names (`model::named`).
+//! The digests that nodes exchange to check that the replicas of the controller and of the coordinator shards agree.
+//! The types are encoded with field names (`model::named`).
 use model::{GroupId, NodeId};
 use raft::StateDigest;
 use serde::{Deserialize, Serialize};

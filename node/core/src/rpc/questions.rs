@@ -1,5 +1,5 @@
-//! What members ask each other about the Raft groups they run, outside of Raft itself. Encoded by `storage::codec`.
-//! Plain data, no behaviour.
+//! The general requests (`Question`) and responses (`Answered`) that nodes exchange outside of Raft, mostly about the
+//! Raft groups that they run. Both are encoded by `storage::codec`. `requests.rs` pairs each request with its response.
 use std::collections::BTreeMap;
 use std::io;
 

@@ -1,5 +1,8 @@
-//! Requests and responses between a queue's leader and its gateways, the nodes that its clients are connected to. Heads
-//! are encoded by `storage::codec`; record batches travel as the parts of the frame and are never decoded here.
+//! Requests and responses between a queue's leader and its *gateways*, the nodes that its clients are connected to.
+//! `delivery::queue` describes the flow.
+//!
+//! A frame consists of a *head*, which is a `Request` or `Response` encoded by `storage::codec`, and of opaque *parts*.
+//! Record batches travel as parts, and are never decoded here.
 use std::io;
 
 use bytes::Bytes;
@@ -10,13 +13,14 @@ use serde::{Deserialize, Serialize};
 use super::streams::{Call, CallError, Outcome};
 pub use crate::config::units::SeekTo;
 
-/// A head must have room for all settlements and holds of one gateway.
+/// The maximum size of an encoded request or response without its parts. It must fit all settlements and held messages
+/// of one gateway.
 const HEAD_BYTES_MAX: usize = 16 << 20;
 
 /// Identifies one registration of a gateway with a leader. A new attachment makes the earlier ones stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Attachment {
-    /// Drawn at random when the gateway's process starts.
+    /// A random number that identifies the current run of the gateway's process.
     pub session: u64,
     /// Counts the gateway's attachments to this queue within the session.
     pub number: u64,
@@ -24,97 +28,101 @@ pub struct Attachment {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Gateway to leader: append these messages, one part each.
+    /// Gateway to leader: appends messages. Each message's batch is one frame part.
     Publish(Vec<PublishOptions>),
-    /// Leader to leader: append these dead letters, one part each.
+    /// Source leader to target leader: appends dead letters. Each dead letter's batch is one frame part.
     Letters(Vec<DeadLetter>),
-    /// Gateway to leader: reports new, changed and departed consumers. Ends earlier attachments.
+    /// Gateway to leader: reports new, changed and departed consumers, and ends the gateway's earlier attachments.
     SyncConsumers {
         attachment: Attachment,
-        /// `consumers` is the full list: the leader removes all others of this gateway.
+        /// Whether `consumers` is the full list, in which case the leader removes the gateway's other consumers.
         all: bool,
         consumers: Vec<ConsumerState>,
         gone: Vec<u64>,
     },
-    /// Gateway to leader: settle these deliveries. Answered after the commit.
+    /// Gateway to leader: acknowledges, requeues or rejects deliveries. The leader responds after the commit.
     Settle(Vec<Settled>),
-    /// Gateway to leader: one message for this consumer of the attachment, if one is ready.
+    /// Gateway to leader: fetches one message if any is ready (`basic.get`).
     Get {
         attachment: Attachment,
-        /// A repeated request for the same consumer gets the same message.
+        /// The consumer that will hold the message. A repeated request for the same consumer gets the same message.
         consumer: u64,
     },
-    /// Gateway to leader: drop the ready messages.
+    /// Gateway to leader: discards the ready messages (`queue.purge`).
     Purge,
-    /// Gateway to leader: count the messages by state. A declaration that is not passive adds one part, whose content
-    /// has no meaning. Release 0.3.0 ignores the part.
+    /// Gateway to leader: counts the messages by state. A `queue.declare` that is not passive adds one frame part with
+    /// arbitrary content, which renews the queue. Release 0.3.0 ignores the part.
     Count,
-    /// Gateway to leader: which messages are there from this offset on? Their batches are the parts of the answer.
+    /// Gateway to leader: lists up to `count` messages from offset `from` on, without delivering them. Their batches
+    /// are the parts of the response.
     Peek { from: i64, count: u32 },
-    /// Gateway to leader: move the cursor.
+    /// Gateway to leader: moves the queue's cursor, to replay or skip messages.
     Seek(SeekTo),
-    /// Leader to gateway: messages for consumers of the attachment. The parts are the batches.
+    /// Leader to gateway: pushes messages to the attachment's consumers. The frame parts are the batches.
     Deliver {
         attachment: Attachment,
         /// Counts from 1 in each attachment, so that the gateway can ignore a repeated push.
         push: u64,
-        /// In the order of delivery.
+        /// The messages in the order of delivery.
         items: Vec<Item>,
     },
-    /// Leader to gateway: sync your consumers, if you have any. `delivery::queue::responses` encodes the response.
+    /// Leader to gateway: asks the gateway to send `SyncConsumers` if it has consumers. `delivery::queue::responses`
+    /// encodes the response.
     ReportConsumers,
-    /// Puts the part into the mailbox with this secret. Without a part it only checks that the mailbox exists.
+    /// Delivers the frame part to the reply mailbox that this secret identifies. Without a part, the request only
+    /// checks that the mailbox exists.
     Reply(u128),
-    /// Gateway to leader: as `Publish`, with the ids that the writers want. From storage level 4 on.
+    /// Gateway to leader: like `Publish`, with the stream id that each publisher asks for. Requires storage level 4.
     Append(Vec<(PublishOptions, Option<WantedId>)>),
-    /// Gateway to leader, from storage level 4 on.
+    /// Gateway to leader: a request about a stream, a reader or a named cursor. Requires storage level 4.
     Stream(Call),
-    /// Gateway to leader, from storage level 5 on: the only part is an encoded `streams::LoadStep`.
+    /// Gateway to leader: one step of restoring a stream. The only frame part is an encoded `streams::LoadStep`.
+    /// Requires storage level 5.
     Load,
 }
 
 /// How the queue treats one message. Times are durations, which the leader applies to its own clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishOptions {
-    /// The higher, the sooner.
+    /// Messages with a higher priority are delivered first.
     pub priority: Option<u8>,
     /// How long the message waits before it is ready.
     pub delay_ms: Option<i64>,
-    /// Counts from the end of the delay.
+    /// The message's time to live, counted from the end of its delay.
     pub ttl_ms: Option<i64>,
     /// A digest of the deduplication key.
     pub key: Option<u128>,
-    /// The publisher keeps a refused message, so a full queue must not dead-letter it.
+    /// Whether the publisher keeps the message if it is rejected, in which case a full queue must not dead-letter it.
     pub is_kept: bool,
 }
 
-/// A dead letter, as `model::cursor::DeadLetterMeta`.
+/// Identifies a dead letter, so that the target queue appends it exactly once. Mirrors `model::cursor::DeadLetterMeta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
-    /// The cursor in which the message died.
+    /// The cursor that has dead-lettered the message.
     pub source: CursorId,
-    /// The source numbers its dead letters for each target.
+    /// The dead letter's sequence number. The source counts separately for each target queue.
     pub number: u64,
-    /// The lowest number that the source has yet to send.
+    /// The lowest sequence number that the source has yet to send to this target.
     pub lowest: u64,
-    /// Only the priority is set.
+    /// The options for the target queue, of which only the priority is set.
     pub options: PublishOptions,
 }
 
-/// A consumer, numbered by its gateway.
+/// A consumer as its gateway reports it to the queue's leader. The gateway assigns the number in `consumer`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerState {
     pub consumer: u64,
     /// How many unsettled messages the consumer may hold, up to `CREDIT_MAX`.
     pub credit: u32,
-    /// The higher, the sooner it is served.
+    /// Consumers with a higher priority receive messages first.
     pub priority: i32,
     pub exclusive: bool,
-    /// Deliveries per second.
+    /// The maximum number of deliveries per second, if limited.
     pub max_rate: Option<u32>,
-    /// Only holds messages (after a get, or once cancelled), and does not count as a consumer.
+    /// Whether this entry only holds messages (after a `basic.get` or a cancel), and does not count as a consumer.
     pub gets: bool,
-    /// The messages that the consumer holds. Sent only with the full list.
+    /// The messages that the consumer holds. Empty unless the request carries the gateway's full list of consumers.
     pub holds: Vec<Hold>,
 }
 
@@ -123,13 +131,13 @@ pub struct ConsumerState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     pub first: i64,
-    /// The offset after the last one.
+    /// The exclusive end of the range of offsets.
     pub end: i64,
-    /// How often they had failed when they were delivered.
+    /// The failure count that each of these messages had when it was delivered.
     pub failures: u32,
 }
 
-/// A consumer's verdict on one delivery.
+/// A consumer's acknowledgement, requeue or rejection of one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settled {
     pub consumer: u64,
@@ -139,14 +147,14 @@ pub struct Settled {
     pub verdict: Verdict,
 }
 
-/// A message for a consumer.
+/// One message that the leader delivers to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     pub consumer: u64,
     pub offset: i64,
     /// The number of failed deliveries so far.
     pub failures: u32,
-    /// Whether it may have been delivered before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
     /// The index of the frame part that holds the message's batch.
     pub part: u32,
@@ -155,15 +163,17 @@ pub struct Item {
 /// Why a message was not appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unpublished {
-    /// The queue is full, and refuses.
+    /// The queue has reached its length limit and rejects new messages.
     Full,
-    /// Nothing was done: ask again, here or elsewhere.
+    /// The node appended nothing. The sender should retry at the current leader, which may be the same node.
     NotHere,
-    /// An earlier dead letter is missing and must be sent first.
+    /// For a dead letter: an earlier dead letter is missing and must be sent first. For a publish, see
+    /// `delivery::queue::responses::MAYBE_APPENDED`.
     Early,
     /// The append failed, or its outcome is unknown.
     Failed(String),
-    /// Only for a writer that has asked for an id.
+    /// The stream has rejected the requested id or a condition of the append. Sent only to a publisher that has asked
+    /// for an id.
     Id(IdRefusal),
 }
 
@@ -249,7 +259,7 @@ impl Deaths {
         self.by_reason().iter().map(|(_, count)| count).sum()
     }
 
-    /// By RabbitMQ's word for each reason.
+    /// Returns each count with RabbitMQ's name for its dead-letter reason.
     pub fn by_reason(self) -> [(&'static str, u64); 4] {
         let Self { rejected, expired, delivery_limit, maxlen } = self;
         [("rejected", rejected), ("expired", expired), ("delivery_limit", delivery_limit), ("maxlen", maxlen)]
@@ -273,33 +283,34 @@ pub struct QueueTraffic {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// To Publish and Letters: one outcome per message.
+    /// Responds to `Publish` and `Letters` with one outcome for each message.
     Published(Vec<Result<(), Unpublished>>),
-    /// To SyncConsumers: the consumers that the leader refuses.
+    /// Responds to `SyncConsumers` with the consumers that the leader rejects.
     ConsumersSynced(Vec<(u64, ConsumerRefused)>),
-    /// To Settle, Deliver and Reply.
+    /// Responds to a successful `Settle`, `Deliver` or `Reply`.
     Done,
-    /// To Get: the message, whose batch is the only part, and the number of messages still ready.
+    /// Responds to `Get` with the message and the number of messages still ready, or `None` if no message is ready. The
+    /// message's batch is the only frame part.
     Got(Option<(Item, u64)>),
-    /// To Purge: how many were ready.
+    /// Responds to `Purge` with the number of discarded messages.
     Purged(u64),
-    /// To Count.
+    /// Responds to `Count`.
     Counted(QueueCounts),
-    /// To Peek.
+    /// Responds to `Peek`.
     Peeked(Vec<Peeked>),
-    /// To Seek: how many messages changed state.
+    /// Responds to `Seek` with the number of messages that changed state.
     Sought(u64),
     /// The node cannot serve the request now, for example because it does not lead the queue or does not know the
     /// attachment or mailbox.
     NotHere,
-    /// To Reply: the mailbox is full.
+    /// Responds to `Reply` if the mailbox is full.
     Full,
-    /// To Append.
+    /// Responds to `Append` with one outcome for each message.
     Appended(Vec<Appended>),
     Stream(Result<Outcome, CallError>),
 }
 
-/// The outcome of one message, with its position if its writer has asked for an id.
+/// The outcome of appending one message, with the record's position if the publisher has asked for a stream id.
 pub type Appended = Result<Option<Position>, Unpublished>;
 
 impl Request {

@@ -1,5 +1,6 @@
-//! The requests that rooms send with `Base::ask`. Each type names its response, its time limit, and the variants of
-//! [`Question`] and [`Answered`] that carry the two. The variants say what each request means.
+//! The typed requests that modules send to other nodes with `Base::ask`. Each type defines its response, its timeout,
+//! and the variants of `Question` and `Answered` that carry the request and the response. The meaning of each request
+//! is documented on its variant.
 use std::fmt::Debug;
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What a node tells the others before the cluster is closed further. Plain data, with field names (ADR 019).
+//! A node's report of its security settings and insecure clients, which is collected before the cluster's security is
+//! tightened. The types are encoded with field names (ADR 019).
 use std::net::IpAddr;
 
 use model::controller::security::Right;

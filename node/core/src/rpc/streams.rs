@@ -1,5 +1,15 @@
-//! What a gateway asks of a log's leader for readers and named cursors. These travel inside the requests of
-//! `peer::queues`, from storage level 4 on. Invariant: repeating a call after a lost response loses nothing.
+//! The requests (*calls*) that a gateway, the client's node, sends to a log's leader about streams, readers and named
+//! cursors. They travel inside `rpc::queues::Request::Stream`, which requires storage level 4.
+//!
+//! - A *named cursor* is the replicated state of a Redis consumer group, a JetStream consumer or a Kafka share group.
+//!   The last two have *leases*: they redeliver unacknowledged messages after a timeout.
+//! - A *reader* is a consumer that acknowledges nothing, and so needs only a position.
+//! - A *take* requests new messages of a named cursor, and a *pull* is a take from a cursor with leases or a reader.
+//! - A *page* is the list of records in one response.
+//! - A cursor's *generation* distinguishes it from earlier and later cursors of the same name.
+//!
+//! Invariant: repeating a call after a lost response loses nothing. A call with a `token` keeps that token in every
+//! attempt, so that the repeat is recognized.
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -14,14 +24,16 @@ use model::stream::{
 use serde::{Deserialize, Serialize};
 use wire::kafka::batch::Record;
 
+/// A request to a log's leader. `delivery/dispatch/stream_calls.rs` routes each variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     Describe,
-    /// Answered by a page, whose batches are the parts of the response.
+    /// Reads a page of records from a range (XRANGE, XREAD). Their batches are the frame parts of the response.
     Read(ReadRange),
-    /// The records at these ascending offsets, as a page.
+    /// Reads the records at these offsets as a page. The offsets must be ascending.
     Fetch(Vec<i64>),
-    /// Answered within a short time, with whether a read or a take of this cursor may find more than it has seen.
+    /// Long-polls for changes since `seen`. The leader responds within a short time with whether a read, or a take from
+    /// `cursor`, may now find more messages.
     Wait {
         cursor: Option<String>,
         seen: ReadWatermark,
@@ -29,8 +41,9 @@ pub enum Call {
     Trim(TrimRequest),
     Remove(Vec<Id>),
     SetLast(StreamCounters),
-    /// The parts of the response are the views of the readers, as lists in JSON.
+    /// Lists the log's named cursors and readers. The readers travel in the frame parts of the response, as JSON lists.
     Cursors,
+    /// Creates a named cursor with the default rules.
     Open {
         name: String,
         token: u64,
@@ -38,41 +51,46 @@ pub enum Call {
     },
     Cursor(String, CursorCall),
     Usage,
-    /// A page of those records of the span whose subject matches this pattern. It may be empty, though more are left.
+    /// Reads a page of the records in the range whose subject matches the pattern. The page may be empty even though
+    /// more matches follow.
     Search(ReadRange, String),
-    /// As `Remove`, for records that the gateway has read.
+    /// Deletes records like `Remove`, when the gateway has read them and so knows their positions.
     Erase(Vec<Position>),
-    /// As `Open`.
+    /// Creates a named cursor like `Open`, with the given rules.
     OpenWith {
         name: String,
         token: u64,
         from: CursorStart,
         rules: Named<Rules>,
     },
-    /// Counts the subjects that match one of the patterns, at the beginning of the span. From storage level 5 on.
+    /// Counts the records of each subject that matches one of the patterns. One call may cover only the beginning of
+    /// `span`. Requires storage level 5.
     Subjects {
         patterns: Vec<String>,
         span: Range<i64>,
     },
-    /// From a leader to its followers, from storage level 5 on.
+    /// Leader to follower: reports when consumers last polled without result, which the log does not record. Requires
+    /// storage level 5.
     Seen(Vec<ConsumerSeen>),
-    /// As `Cursor`, behind a `Settle` of these receipts. Succeeds once both are committed. From storage level 5 on.
+    /// Applies the acknowledgements in `receipts` to the cursor `name`, and then runs `call` on that cursor. Succeeds
+    /// once both are committed. Requires storage level 5.
     AfterReceipts {
         name: String,
         receipts: Vec<Receipt>,
         call: CursorCall,
     },
-    /// From storage level 5 on.
+    /// A request about the log's readers. Requires storage level 5.
     Reader(ReaderCall),
-    /// From storage level 5 on, as are all further ones.
+    /// Asks when a record or the whole log expires. This variant and all later ones require storage level 5.
     Lifetime(Expiring),
     Renew(Renewal),
-    /// As `Remove`, with a result for each id.
+    /// Deletes records as far as the policy allows, and returns a result for each id (XDELEX).
     Delete(Vec<Id>, DeletePolicy),
-    /// Changes nothing, and is answered with the trim's next step.
+    /// Computes the next step of a trim without changing the log. The gateway then submits that step as `TrimStep`.
     PlanTrim(TrimRequest, DeletePolicy),
     TrimStep(TrimStep),
-    /// The last record of each key, by its digest. The parts of the response are the values of those that exist.
+    /// Looks up the last record of each key, given the keys' digests. If `with_values` is set, the frame parts of the
+    /// response are the values of the keys that exist.
     Keyed {
         keys: Vec<u128>,
         with_values: bool,
@@ -85,14 +103,14 @@ pub struct KeyedRecord {
     pub lifetime: Lifetime,
 }
 
-/// How long a record or a log has to live. The default is for ever, without a deadline.
+/// When a record or a log expires. The default value means that it has no deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lifetime {
-    /// That of its deadline, which a renewal names.
+    /// Identifies the write or renewal that set the deadline. A renewal names the generation that it replaces.
     pub generation: u64,
-    /// In ms since 1970; `None` for ever.
+    /// The deadline in ms since 1970, or `None` if there is none.
     pub at_ms: Option<i64>,
-    /// It lives at least so long, by the leader's clocks. It may still be there at 0.
+    /// The minimum time until the expiry, by the leader's clocks. At 0, the record or log may still exist.
     pub left_ms: Option<i64>,
 }
 
@@ -104,10 +122,12 @@ pub struct ConsumerSeen {
     pub at_ms: i64,
 }
 
-/// What only the readers of a stream need (ADR 029). They also answer the calls of a cursor.
+/// A request that applies only to readers, the consumers that acknowledge nothing (ADR 029). Readers also respond to
+/// `CursorCall`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReaderCall {
-    /// Below the offset `lasts_below`, the reader gets only the last record of each subject.
+    /// Creates a reader at offset `from`. Below the offset `lasts_below`, the reader receives only the last record of
+    /// each subject.
     Open {
         name: String,
         token: u64,
@@ -115,135 +135,147 @@ pub enum ReaderCall {
         lasts_below: i64,
         rules: Named<Rules>,
     },
-    /// Reads on behind what was sent, and leaves the reader where it is: the gateway's next note moves it.
+    /// Reads the messages after `note.sent`. The reader does not advance past them until the gateway's next
+    /// `ReaderNote` reports them as sent.
     Pull {
         note: ReaderNote,
         take: TakeRequest,
         fit: ByteLimit,
     },
     Note(Vec<ReaderNote>),
-    /// Answered within a short time with what has happened since the last answer.
+    /// Long-polls for all of a gateway's readers of the log. The leader responds within a short time with the changes
+    /// since `seen`.
     Wait {
         seen: Option<ReadersMark>,
         with_subjects: bool,
     },
 }
 
-/// What a gateway tells of a reader. It counts as a use.
+/// A gateway's progress report for one reader. It counts as activity, so it keeps the reader from expiring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReaderNote {
     pub which: ReaderRef,
-    /// The last message that the gateway has sent.
+    /// The last message that the gateway has sent to the client.
     pub sent: Delivered,
-    /// Of the pull that begins, or else of the last one that has ended.
+    /// The token of the pull that this note starts, or else of the last completed pull.
     pub token: u64,
-    /// A client waits for messages.
+    /// Whether a client is waiting for the reader's messages.
     pub is_waiting: bool,
 }
 
-/// How far a gateway has followed a log for its readers.
+/// The point up to which a gateway has been told of a log's new records and ended readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadersMark {
-    /// Drawn by each leader.
+    /// A random number that each leader chooses, so that it recognizes the marks of other leaders.
     pub epoch: u64,
     pub next: i64,
-    /// The number of readers that have ended under that leader.
+    /// The number of readers that have ended under the leader of `epoch`.
     pub ended: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadersNews {
     pub seen: ReadersMark,
-    /// The subjects that were written; `None` if any reader may have news.
+    /// The subjects of the new records, or `None` if any reader may have new messages.
     pub subjects: Option<Vec<String>>,
     pub ended: Vec<ReaderRef>,
 }
 
+/// A request about one named cursor, whose name is in the enclosing `Call`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CursorCall {
     Describe,
-    /// The consumers whose names follow this one.
+    /// Lists the cursor's consumers whose names sort after `after` (XINFO CONSUMERS).
     Consumers {
         after: Option<String>,
     },
     Pending(PendingQuery),
+    /// Delivers new messages from a cursor without leases (XREADGROUP).
     Take {
         take: TakeRequest,
         token: u64,
     },
+    /// Transfers pending messages to a consumer (XCLAIM, XAUTOCLAIM).
     Claim {
         claim: ClaimRequest,
         token: u64,
     },
+    /// Acknowledges pending messages (XACK).
     Accept(Vec<Id>),
     Seek(CursorStart),
-    /// Rules by name and value.
+    /// Changes individual rules of the cursor, given as pairs of name and value.
     Configure(Vec<(String, String)>),
     AddConsumer(String),
     RemoveConsumer(String),
+    /// Makes up to this many dead messages unread again, oldest first.
     Revive(u64),
-    /// Closes the cursor, but no successor of its name.
+    /// Deletes the cursor if it has this generation, so that a newer cursor of the same name is not affected.
     Close {
         #[serde(rename = "born")]
         generation: u64,
     },
-    /// A take from a cursor with leases.
+    /// Delivers messages from a cursor with leases, as for a JetStream pull.
     Pull {
         pull: Pull,
         token: u64,
     },
-    /// Even without receipts it counts as a use of the cursor.
+    /// Applies consumers' acknowledgements to a cursor with leases. Even an empty list counts as activity of the
+    /// cursor.
     Settle(Vec<Receipt>),
     Skip(Ranges),
-    /// Replaces all rules of the cursor, but not those of a successor.
+    /// Replaces all rules of the cursor, if it has this generation.
     SetRules {
         #[serde(rename = "born")]
         generation: u64,
         rules: Named<Rules>,
     },
-    /// From storage level 5 on.
+    /// Releases messages that the gateway has taken but not sent to the client. Requires storage level 5.
     GiveBack(Named<Unsent>),
-    /// As `Settle`, but spares a successor. From storage level 5 on.
+    /// Like `Settle`, but only if the cursor has this generation. Requires storage level 5.
     SettleGeneration {
         generation: u64,
         receipts: Vec<Receipt>,
     },
-    /// As `Take`, for a consumer that waits in the cursor's line if it gets too little. From storage level 5 on, as are
-    /// the next three.
+    /// Like `Take`, but a consumer that gets too few messages joins the cursor's wait queue. Requires storage level 5.
     TakeOrWait {
         take: TakeRequest,
         token: u64,
         waiter_id: WaiterId,
     },
+    /// Like `Pull`, but a consumer that gets too few messages joins the cursor's wait queue. Requires storage level 5.
     PullOrWait {
         pull: Pull,
         token: u64,
         waiter_id: WaiterId,
     },
-    /// Keeps or adds these places, each with the count of messages that it wants. Answered within a short time with the
-    /// gateway's places that have a turn, and at once if the line has no place of the gateway.
+    /// Keeps or adds the gateway's waiters in the cursor's wait queue, each with the number of messages that it wants.
+    /// The leader responds within a short time with the waiters that it has woken, and at once if the wait queue has no
+    /// waiter of this gateway. Requires storage level 5.
     AwaitWakeUps {
         gateway: u64,
         waiters: Vec<(WaiterId, usize)>,
     },
+    /// Removes these waiters of the gateway from the cursor's wait queue. Requires storage level 5.
     Leave {
         gateway: u64,
         numbers: Vec<u64>,
     },
-    /// As `Accept`, and deletes the records of the acknowledged messages. From storage level 5 on, as is the next.
+    /// Acknowledges messages like `Accept`, and deletes their records as far as the policy allows (XACKDEL). Requires
+    /// storage level 5.
     AcceptAndDelete(Vec<Id>, DeletePolicy),
-    /// Claims the messages that have been idle longest.
+    /// Claims the pending messages that have been idle longest (XREADGROUP with CLAIM). Requires storage level 5.
     ClaimIdle {
         take: TakeRequest,
         min_idle_ms: i64,
         token: u64,
     },
-    /// Pauses a cursor with leases, or resumes it; but no successor. From storage level 5 on.
+    /// Pauses a cursor with leases until `until_ms`, or resumes it, if it has this generation. Requires storage level
+    /// 5.
     Pause {
         generation: u64,
         until_ms: Option<i64>,
     },
-    /// Gives a share group's cursor a new start and new rules; but no successor. From storage level 5 on.
+    /// Gives a share group's cursor a new start and new rules, if it has this generation. Requires storage level 5.
     Replace {
         generation: u64,
         from: CursorStart,
@@ -251,29 +283,29 @@ pub enum CursorCall {
     },
 }
 
-/// Names a place in the line of a cursor.
+/// Identifies a waiter, which is a blocked request in the wait queue of a named cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaiterId {
-    /// Drawn at each start of a node.
+    /// A random number that identifies the current run of the gateway's process.
     pub gateway: u64,
     pub number: u64,
-    /// The consumer stays in line after a take that gives it a part of its count.
+    /// Whether the waiter stays in the wait queue after it has received only some of the messages that it wants.
     pub wants_rest: bool,
 }
 
-/// A step of filling a stream from a backup. Each may be repeated.
+/// One step of restoring a stream from a backup. Each step is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoadStep {
     Begin(Named<Outline>),
-    /// Ascending batches, each with its base offset in its header.
+    /// Record batches in offset order, each with its base offset in its header.
     Records(Vec<Vec<u8>>),
     End(Contents),
 }
 
-/// A place between two records.
+/// One end of a `ReadRange`. A bound lies between two records, so it is neither inclusive nor exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RangeBound {
-    /// Before this offset, or at the nearer end of the log.
+    /// Before this offset. An offset outside the log means the nearer end of the log.
     Offset(i64),
     /// Before the first record whose id is this one or greater.
     Id(Id),
@@ -281,40 +313,42 @@ pub enum RangeBound {
     TimeMs(i64),
 }
 
-/// The records between two marks.
+/// A request for one page of the records between two bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadRange {
     pub from: RangeBound,
     pub to: RangeBound,
-    /// The most records of the page. It may have fewer, though more are left.
+    /// The maximum number of records in the page. A shorter page does not mean that the range is exhausted.
     pub count: usize,
-    /// The page begins with the last record.
+    /// Whether to read from the end of the range toward its start (XREVRANGE).
     pub backwards: bool,
-    /// The leader asks its quorum first. A reader that would only wait for more can do without.
+    /// Whether the leader first confirms its leadership with a quorum, which rules out a stale read. A caller that
+    /// would only wait for more records can skip this.
     pub confirmed: bool,
 }
 
-/// How far a log was when a read or a take looked at it.
+/// The state of a log at the time of a read or a take. `Call::Wait` uses it to detect later changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadWatermark {
     /// The offset of the next record.
     pub next: i64,
-    /// The Raft index.
+    /// The index of the last applied Raft entry.
     pub applied: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrimRequest {
     pub keep: TrimStrategy,
-    /// The trim acts on the log as it was when it ended before this offset.
+    /// If set, the trim treats the log as ending before this offset, and so ignores later appends.
     pub as_of: Option<i64>,
-    /// The log start moves to a multiple of this, unless every record goes.
+    /// The new log start is rounded down to a multiple of this number, unless the trim removes every record.
     pub block: u64,
-    /// The most offsets to trim.
+    /// The maximum number of offsets to trim.
     pub limit: Option<u64>,
 }
 
-/// New counters for a stream; see `StreamView`. `id` must not be below the id of a record.
+/// New values for a stream's last id and counters (XSETID); see `StreamView`. `id` must not be below the id of any
+/// record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamCounters {
     pub id: Id,
@@ -322,10 +356,11 @@ pub struct StreamCounters {
     pub removed: Option<Id>,
 }
 
-/// Where a cursor begins or goes on.
+/// The position at which a new cursor starts, or to which an existing cursor moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CursorStart {
-    /// Behind this id, which may lie beyond the log's end. `read` is `Progress::read`.
+    /// After `id`, which may lie beyond the log's end. `read` is the number of records ever added up to that id, if
+    /// known.
     After {
         id: Id,
         read: Option<u64>,
@@ -335,7 +370,7 @@ pub enum CursorStart {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingQuery {
-    /// Both ends are included.
+    /// The first id of the range. Both `from` and `to` are inclusive.
     pub from: Id,
     pub to: Id,
     pub consumer: Option<String>,
@@ -346,7 +381,7 @@ pub struct PendingQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeRequest {
     pub consumer: String,
-    /// The most messages. The take may give fewer, though more are unread.
+    /// The maximum number of messages to deliver. The leader may return fewer even though more are unread.
     pub count: usize,
 }
 
@@ -354,39 +389,43 @@ pub struct TakeRequest {
 pub struct Pull {
     pub take: TakeRequest,
     pub fit: ByteLimit,
-    /// A digest of the cursor's note, as the gateway knows it.
+    /// A digest of the cursor's note (the configuration that its protocol stores with it) as the gateway knows it. The
+    /// leader uses the digest to detect an outdated gateway.
     pub note: u128,
 }
 
-/// How many bytes a take may have.
+/// Limits the total size of the messages that one pull returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ByteLimit {
     pub bytes: usize,
-    /// What a message counts besides its record: `DELIVERY_BYTES`, and the names of its stream and its cursor.
+    /// The bytes charged for each message in addition to its record: `DELIVERY_BYTES`, plus the names of the stream and
+    /// the cursor.
     pub overhead: usize,
-    /// Otherwise the first message passes whatever its size.
+    /// Whether the limit also applies to the first message. If false, the first message is delivered whatever its size.
     pub is_strict: bool,
 }
 
-/// What a pull has got besides its page.
+/// The delivery metadata that a pull returns with its page of records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leased {
-    /// One for each record of the page.
+    /// The delivery numbers of each record of the page, in the same order.
     pub deliveries: Vec<DeliveryNumbers>,
-    /// The messages that are left unread. With a filter it is an upper bound, and 0 exactly if none matches.
+    /// The number of messages that remain unread. With a filter this is an upper bound, which is 0 exactly if no
+    /// message matches.
     pub unread: u64,
-    /// The offsets of the messages that have died, because they were due after their last delivery.
+    /// The offsets of the messages that became dead, because they were due again after their last permitted delivery.
     pub dead: Vec<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryNumbers {
-    /// Which delivery of its message this is, and which of its cursor; both from 1 on.
+    /// How many times the message has been delivered, including this delivery.
     pub count: u64,
+    /// The number of this delivery among all deliveries of the cursor, starting at 1.
     pub sequence: u64,
 }
 
-/// Why a pull gets nothing.
+/// Why the leader rejects a pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PullError {
     #[error("the cursor's configuration was changed")]
@@ -405,7 +444,7 @@ pub struct ClaimRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimTarget {
     Ids(Vec<Id>),
-    /// Up to `count` messages from the id `from` on, among the next `looks` pending ones.
+    /// Examines up to `looks` pending messages from the id `from` on, and claims up to `count` of them (XAUTOCLAIM).
     Scan {
         from: Id,
         count: usize,
@@ -413,26 +452,28 @@ pub enum ClaimTarget {
     },
 }
 
+/// The leader's response to a successful `Call`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Stream(StreamView),
-    /// To Read, Fetch and Take.
+    /// Responds to `Read`, `Fetch`, `Search` and `Take` with a page of records.
     Page(Packed),
+    /// Responds to `Call::Wait` with whether another read or take may find more messages.
     Woken(bool),
     Changed(u64),
-    /// To Cursors, and with one element to a cursor's Describe.
+    /// Responds to `Call::Cursors`, and with a single element to `CursorCall::Describe`.
     Cursors(Report<Vec<NamedCursorView>>),
     Consumers(Vec<ConsumerView>),
     Pending(Vec<Pending>),
-    /// With the id at which a scan goes on.
+    /// Responds to `Claim` with the claimed messages and, for a scan, the id at which the next scan continues.
     Claimed(Claimed, Option<Id>),
     Usage(Report<Usage>),
     Pulled(Packed, Leased),
     Subjects(Report<SubjectCounts>),
-    /// The numbers of places.
+    /// Responds to `AwaitWakeUps` with the `WaiterId::number` of each woken waiter.
     WakeUps(Vec<u64>),
     News(ReadersNews),
-    /// `None` if the record is gone.
+    /// Responds to `Call::Lifetime`, with `None` if the record no longer exists.
     Lifetime(Report<Option<Lifetime>>),
     Deleted(Vec<DeleteResult>),
     TrimPlan(TrimPlan),
@@ -442,13 +483,13 @@ pub enum Outcome {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdleClaim {
-    /// The longest idle first.
+    /// The claimed messages, starting with the message that was idle longest.
     pub messages: Vec<IdleMessage>,
-    /// If there are none, the time until another claim may find one.
+    /// If `messages` is empty, the time until another claim may find a message that has been idle long enough.
     pub wait_ms: u64,
 }
 
-/// A message as it was before its claim.
+/// A claimed message, with the idle time and delivery count that it had before the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdleMessage {
     pub position: Position,
@@ -456,15 +497,15 @@ pub struct IdleMessage {
     pub deliveries: u64,
 }
 
-/// The subjects in a part of a span.
+/// The record counts by subject, for the part of the requested offsets that one `Call::Subjects` has covered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectCounts {
     pub subjects: BTreeMap<String, SubjectCount>,
-    /// The offsets that are left to count.
+    /// The offsets that remain to be counted by a further call.
     pub rest: Range<i64>,
 }
 
-/// How many records a subject has, and the offset of the last.
+/// The number of records that a subject has, and the offset of its last record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectCount {
     pub count: u64,
@@ -478,24 +519,25 @@ impl SubjectCount {
     }
 }
 
-/// A page on its way.
+/// A page of records as it is sent to a gateway. The record batches travel separately, as frame parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packed {
-    /// Each with the index of the part that holds its batch.
+    /// The position of each record, with the index of the frame part that holds its batch.
     pub records: Vec<(Position, u32)>,
-    /// The offsets that the page has left out.
+    /// The requested offsets that this page does not cover, from which the next page is read.
     pub rest: Range<i64>,
-    /// The most records among them.
+    /// An upper bound on the number of records that remain after this page.
     pub left: u64,
     pub seen: ReadWatermark,
-    /// The records as the leader has parsed them. They reach only a gateway on the leader's node.
+    /// The records as the leader has already parsed them. They are not serialized, so only a gateway on the leader's
+    /// own node receives them.
     #[serde(skip)]
     pub parsed: Vec<Record>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CallError {
-    /// Nothing was done, or the outcome is unknown: ask again.
+    /// The call had no effect, or its outcome is unknown. The gateway should repeat it.
     #[error("the log's leader is changing")]
     #[serde(rename = "Again")]
     Retry,
@@ -508,7 +550,7 @@ pub enum CallError {
 }
 
 impl Call {
-    /// Whether the call names a cursor or a consumer that cannot exist.
+    /// Returns whether the call has a cursor or consumer name longer than `CURSOR_NAME_BYTES_MAX`, which cannot exist.
     pub fn has_long_name(&self) -> bool {
         let (cursor, consumer) = match self {
             Self::Open { name, .. } | Self::OpenWith { name, .. } | Self::Wait { cursor: Some(name), .. } => {
@@ -523,13 +565,15 @@ impl Call {
 }
 
 impl CursorCall {
-    /// Whether only a group makes this call, which is a cursor without leases. The leader refuses it for any other
-    /// cursor with `StreamRefusal::Exists`, which the gateways of every release understand.
+    /// Returns whether this call is valid only for a Redis consumer group, which is a cursor without leases. For any
+    /// other cursor the leader rejects such a call with `StreamRefusal::Exists`, which gateways of every release
+    /// understand.
     pub(crate) fn is_for_group(&self) -> bool {
         match self {
             Self::Take { .. } | Self::Accept(_) | Self::AddConsumer(_) | Self::RemoveConsumer(_) => true,
             Self::Seek(to) => matches!(to, CursorStart::After { .. }),
-            // At storage level 4, such a claim gives back the unsent messages of a pull.
+            // At storage level 4, a gateway releases the unsent messages of a pull by claiming its own messages with a
+            // fixed delivery count, so that form is also valid with leases.
             Self::Claim { claim, .. } => !(claim.terms.own_only && matches!(claim.terms.count, Count::Set(_))),
             Self::Describe | Self::Consumers { .. } | Self::Pending(_) => false,
             Self::Configure(_) | Self::Revive(_) | Self::Close { .. } | Self::GiveBack(_) => false,
@@ -563,7 +607,7 @@ impl CursorCall {
 }
 
 impl ByteLimit {
-    /// An estimate of what a delivery counts besides its record and the names in its reply subject.
+    /// The estimated bytes of a JetStream delivery, apart from its record and the names in its reply subject.
     pub const DELIVERY_BYTES: usize = 80;
 }
 
@@ -571,19 +615,21 @@ impl RangeBound {
     pub const START: RangeBound = RangeBound::Offset(0);
     pub const END: RangeBound = RangeBound::Offset(i64::MAX);
 
-    /// Behind the record with this id.
+    /// Returns the bound just after the record with this id.
     pub fn after(id: Id) -> RangeBound {
         id.next().map_or(RangeBound::END, RangeBound::Id)
     }
 }
 
 impl ReadRange {
-    /// Up to `count` records from a mark on, for a reader that waits if there are none.
+    /// Returns a request for up to `count` records between `from` and the log's end. It skips the quorum check, so it
+    /// suits a caller that waits if there are no records.
     pub fn tail(from: RangeBound, count: usize) -> ReadRange {
         ReadRange { from, to: RangeBound::END, count, backwards: false, confirmed: false }
     }
 
-    /// The same span for the next page, given the `rest` of the last.
+    /// Returns the request for the next page, given the `rest` of the previous page. It does not repeat the quorum
+    /// check.
     #[must_use]
     pub fn within(self, rest: &Range<i64>) -> ReadRange {
         ReadRange { from: RangeBound::Offset(rest.start), to: RangeBound::Offset(rest.end), confirmed: false, ..self }

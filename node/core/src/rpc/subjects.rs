@@ -1,6 +1,8 @@
-//! What nodes tell each other of subjects: who is interested, and the messages. From peer format 17 on, on a lane of
-//! its own. The head of a request is a [`Batch`], and its one part holds the texts and bytes of the messages.
-//! From peer format 18 on, a [`Supplement`] may follow them in that part.
+//! Publish/subscribe traffic between nodes: which subjects have subscribers, and the messages for those subscribers. It
+//! requires peer format 17, and uses its own lane of the peer transport.
+//!
+//! The head of a request is a `Batch`, and its only frame part holds the strings and payloads of the messages. From
+//! peer format 18 on, a `Supplement` may follow them in that part.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;

@@ -1,5 +1,6 @@
-//! What operators' pages ask of other nodes, from peer format 16 on. Plain data, encoded by `storage::codec`, which
-//! writes a struct like a tuple or an array of its fields. The types with a schema also appear in `/v1`.
+//! The requests by which the operators' web pages get data from other nodes, from peer format 16 on. `storage::codec`
+//! encodes a struct like a tuple or an array of its fields, so their order matters. The types with a schema also appear
+//! in the `/v1` HTTP API.
 
 use model::assign::TopicPartition;
 use model::coordinator::Offset;

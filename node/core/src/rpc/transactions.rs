@@ -1,4 +1,4 @@
-//! What nodes ask and tell each other about Kafka's transactions. Plain data, encoded with field names.
+//! Requests and responses between nodes about Kafka transactions. The types are encoded with field names.
 use std::collections::BTreeSet;
 
 use model::assign::TopicPartition;

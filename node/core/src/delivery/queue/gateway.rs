@@ -1,5 +1,8 @@
-//! Publishing and consuming for this node's clients, wherever the queue's leader is. Each queue gets one link on first
-//! use, which tracks deliveries until their settlement is committed.
+//! The gateway's side of queues: publishes and consumes for this node's clients, whichever node leads the queue.
+//!
+//! Each queue gets one link on first use, which lasts until the queue is deleted or the node stops. The link tracks
+//! deliveries until their settlement is committed, and resends requests after a failover, so consumers stay subscribed
+//! when the leader changes. `link.rs` sends the requests, and `state.rs` and `holder.rs` keep the link's state.
 mod holder;
 mod link;
 mod state;
@@ -23,27 +26,28 @@ use crate::delivery::context::DeliveryContext;
 use crate::delivery::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::rpc::queues::{QueueCounts, Request, Response};
 
-/// How long a publish with a confirm waits for a leader, and any publish for the leader's response.
+/// How long a publish with a confirm waits for a leader, and how long any publish waits for the leader's response.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long other client requests wait for the leader.
+/// How long a client's request other than a publish waits for the queue's leader.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a change of the image may take to reach a live node.
+/// How long a change of the metadata image may take to reach a live node.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A partition and a queue that comes to live in it have a link each.
+/// Identifies a link. A log can be addressed both as a topic partition and as a queue, and has a separate link for
+/// each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct LinkKey {
     group: GroupId,
     is_partition: bool,
 }
 
-/// The result of a get.
+/// The message that a `basic.get` has received.
 #[derive(Debug)]
 pub struct GetResult {
     pub delivered: Delivered,
-    /// Messages that are still ready.
+    /// The number of messages that are still ready in the queue.
     pub remaining: u64,
-    /// Settles the message; dropping it requeues the message.
+    /// The handle through which the caller settles the message. Dropping it earlier requeues the message.
     pub subscription: Subscription,
 }
 
@@ -61,8 +65,8 @@ impl QueueGateway {
         Self(Arc::new(Inner { context, links: Mutex::default() }))
     }
 
-    /// Sends a message to one queue, without the checks of `Queues::admit`. Messages are queued in the order of the
-    /// calls, and done when a majority has them. Dropping the future takes nothing back.
+    /// Publishes a message to one queue, without the checks of `Queues::admit`. Messages are queued in the order of the
+    /// calls. The future resolves once the message is committed, and dropping the future does not cancel the publish.
     pub fn publish_to(
         &self,
         queue: Permit<Write, Arc<Queue>>,
@@ -71,7 +75,8 @@ impl QueueGateway {
         Box::pin(self.publish(queue.into_inner(), message, None).map_ok(drop))
     }
 
-    /// The position is known if `id` is set.
+    /// Queues a message on the link to `queue` before it returns. The future resolves once the message is committed,
+    /// and yields the record's position if the caller has asked for a stream `id`.
     pub(crate) fn publish(
         &self,
         queue: Arc<Queue>,
@@ -83,7 +88,8 @@ impl QueueGateway {
         async move {
             let gone = || PublishError::Unavailable("this node is stopping".to_owned());
             match outcome?.await.unwrap_or_else(|_| Err(gone())) {
-                // A publish that failed because its queue was deleted reports the deletion.
+                // The leader may learn of the queue's deletion before this node does. If the deletion is why the
+                // publish failed, report that instead of an outage.
                 Err(PublishError::Unavailable(_)) if context.is_deleted_within(&queue, METADATA_TIMEOUT).await => {
                     Err(PublishError::NotFound)
                 }
@@ -92,12 +98,14 @@ impl QueueGateway {
         }
     }
 
-    /// Waits for publishes whose publisher has gone, so that they keep their share of the budget until they are done.
+    /// Awaits the publishes of a disconnected client in the background, so that they count against the memory budget
+    /// until they complete.
     pub fn finish_publishes(&self, publishes: impl Future<Output = ()> + Send + 'static) {
         self.0.context.work("orphaned publishes", publishes);
     }
 
-    /// Starts a consumer that receives through `events`. Dropping the subscription requeues its unsettled messages.
+    /// Starts a consumer (`basic.consume`) that receives its messages through `events`, and waits until the leader has
+    /// admitted it. Dropping the subscription requeues the consumer's unsettled messages.
     pub async fn consume(
         &self,
         queue: &Permit<Read, Arc<Queue>>,
@@ -115,11 +123,12 @@ impl QueueGateway {
         timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
     }
 
-    /// One message, if one is ready.
+    /// Fetches one message (`basic.get`). Returns `None` if no message is ready.
     pub async fn get(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<Option<GetResult>, ConsumeError> {
         require_cursor(queue)?;
         let link = self.link(queue);
         let answered = async {
+            // A client that has just requeued a message expects this get to find it.
             link.verdicts_committed().await;
             let (subscription, got) = link.get()?;
             let got = got.await.map_err(|_dropped| ConsumeError::NotFound)??;
@@ -128,7 +137,7 @@ impl QueueGateway {
         timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
     }
 
-    /// Drops the ready messages and returns their number.
+    /// Discards the queue's ready messages (`queue.purge`), and returns their number.
     pub async fn purge(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<u64, ConsumeError> {
         match self.ask_queue(queue, Request::Purge, &[]).await?.0 {
             Response::Purged(count) => Ok(count),
@@ -136,12 +145,13 @@ impl QueueGateway {
         }
     }
 
-    /// Messages in the queue by state.
+    /// Asks the leader how many of the queue's messages are in each state.
     pub async fn counts(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
         self.ask_counts(queue, &[]).await
     }
 
-    /// Renews the queue for a declaration. If the queue is being deleted, waits for that and returns `NotFound`.
+    /// Tells the leader that a client has declared the queue again, which postpones its expiry, and returns the queue's
+    /// counts. If the queue is already being deleted, waits for the deletion and returns `NotFound`.
     pub(crate) async fn renew_queue(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
         self.ask_counts(queue, &[Bytes::from_static(b"renew")]).await
     }
@@ -153,7 +163,9 @@ impl QueueGateway {
         }
     }
 
-    /// Asks the leader until it answers. The answer includes what this node's consumers did before the call.
+    /// Sends `request` to the queue's leader, and retries for up to `REQUEST_TIMEOUT`. Returns the response and its
+    /// frame parts. The response reflects the requeues, rejections and consumer changes that happened on this node
+    /// before the call.
     pub(crate) async fn ask_queue(
         &self,
         queue: &Arc<Queue>,
@@ -191,12 +203,13 @@ impl QueueGateway {
         timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
     }
 
-    /// Waits briefly for the image to show the queue as deleted: the leader may learn of a deletion before this node
-    /// does.
+    /// Returns whether this node's metadata image shows the queue as deleted, waiting up to `within` for that. The
+    /// leader may learn of a deletion before this node does.
     pub async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
         self.0.context.is_deleted_within(queue, within).await
     }
 
+    /// Returns the link to `queue`, and starts it on first use.
     fn link(&self, queue: &Arc<Queue>) -> Arc<Link> {
         let mut links = self.0.links.lock();
         let key = LinkKey { group: queue.partition_group, is_partition: queue.is_partition() };
@@ -208,11 +221,12 @@ impl QueueGateway {
         link.clone()
     }
 
+    /// Returns the link to the queue whose log is `group`, or `None` if this node has not used that queue.
     pub(crate) fn linked(&self, group: GroupId) -> Option<Arc<Link>> {
         self.0.links.lock().get(&LinkKey { group, is_partition: false }).cloned()
     }
 
-    /// The groups of all logs to which this node has a link.
+    /// Returns the Raft groups of all logs to which this node has a link.
     pub(crate) fn linked_groups(&self) -> Vec<GroupId> {
         self.0.links.lock().keys().map(|key| key.group).collect()
     }
@@ -236,7 +250,7 @@ impl QueueGateway {
     }
 }
 
-/// Refuses a stream, for whatever needs the cursor of a queue.
+/// Fails if `queue` is a stream. A stream lacks the queue cursor that operations such as get and purge need.
 pub fn require_cursor(queue: &Queue) -> Result<(), ConsumeError> {
     if queue.is_stream() { Err(ConsumeError::Stream) } else { Ok(()) }
 }

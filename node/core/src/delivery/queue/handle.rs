@@ -1,5 +1,5 @@
-//! The part of a log's handle that belongs to its queue's leader: the loop's commands, and the state that other tasks
-//! read. Bounded by `COMMANDS_MAX`; beyond that a caller gets `NotHere` and retries.
+//! The handle through which other tasks send commands to the loop of a queue's leader, and read the state that the loop
+//! publishes. At most `COMMANDS_MAX` commands wait; beyond that, a caller gets `Response::NotHere` and retries.
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -13,14 +13,15 @@ use super::sync_state::{Ranks, SyncStates};
 use crate::rpc::queues::{Attachment, ConsumerState, Response, Settled};
 use crate::rpc::tools::QueueCursorView;
 
-/// Commands that wait for the next turn.
+/// The maximum number of commands that wait for the leader's loop.
 pub(crate) const COMMANDS_MAX: usize = 4_096;
 
 pub(crate) struct QueueHandle {
     commands: mpsc::Sender<Command>,
-    /// Held while messages are appended to a queue that refuses beyond its limit, so that the length stays true.
+    /// Serializes appends to a queue that rejects publishes beyond its length limit, so that no concurrent append
+    /// invalidates the length check.
     pub admitting: tokio::sync::Mutex<()>,
-    /// What earlier leaders appended last.
+    /// The last appends of earlier leaders, by which this leader recognizes a resent publish.
     recent: Mutex<Arc<RecentAppends>>,
     stats: Mutex<LeaderStats>,
     meter: Mutex<Meter>,
@@ -28,18 +29,19 @@ pub(crate) struct QueueHandle {
 
 pub(crate) type ReplySender = oneshot::Sender<Response>;
 
-/// A gateway's report of its consumers: [`crate::rpc::queues::Request::SyncConsumers`] with its part.
+/// A gateway's report of its consumers: `Request::SyncConsumers` together with its decoded frame part.
 pub(crate) struct ConsumerSync {
     pub from: NodeId,
     pub attachment: Attachment,
-    /// `consumers` is the gateway's full list.
+    /// Whether `consumers` is the gateway's full list, rather than only the changes.
     pub all: bool,
     pub consumers: Vec<ConsumerState>,
     pub gone: Vec<u64>,
-    /// Empty if the gateway is a released build.
+    /// Additional state by consumer number. Empty if the gateway runs an older release.
     pub sync_states: SyncStates,
 }
 
+/// A request to the loop of a queue's leader. Most variants carry the `rpc::queues::Request` of the same name.
 pub(crate) enum Command {
     SyncConsumers {
         synced: ConsumerSync,
@@ -55,19 +57,21 @@ pub(crate) enum Command {
         from: NodeId,
         attachment: Attachment,
         consumer: u64,
-        /// The last stable offset when the get first found nothing. It waits for no later transaction.
+        /// The last stable offset at the time when the get first found no message. The get does not wait for later
+        /// Kafka transactions.
         awaited: Option<i64>,
         responder: ReplySender,
     },
-    /// These records are not in the log any more.
+    /// Reports that the log no longer contains the records at these offsets.
     Missing(Vec<i64>),
-    /// An append waits for the marks of the whole tail.
+    /// Asks the loop to read the rest of the log's tail into `RecentAppends`, because an append waits to be checked for
+    /// duplicates.
     ReadTail,
     Purge(ReplySender),
     Count(ReplySender),
-    /// The count for a declaration that is not passive.
+    /// Like `Count`, but for a `queue.declare` that is not passive, which renews the queue.
     Renew(ReplySender),
-    /// A count that no client has asked for, so it is no use of the queue.
+    /// Like `Count`, but for an internal caller, so it does not keep an unused queue from expiring.
     Recount(ReplySender),
     Length(oneshot::Sender<Length>),
     Peek {
@@ -103,7 +107,8 @@ impl QueueHandle {
         *self.recent.lock() = Arc::new(recent);
     }
 
-    /// The marks of earlier leaders' last appends; empty once no gateway can resend them.
+    /// Returns the last appends of earlier leaders, for detecting resent publishes. The result is empty once no gateway
+    /// can resend them.
     pub fn recent(&self) -> Arc<RecentAppends> {
         let mut recent = self.recent.lock();
         if recent.is_over() {
@@ -112,14 +117,15 @@ impl QueueHandle {
         recent.clone()
     }
 
-    /// Queues a command before it returns; the future yields the response.
+    /// Queues a command before it returns, so commands keep the order of the calls. The future yields the loop's
+    /// response, or `NotHere` if the channel is full or the loop drops the command.
     pub fn ask(&self, command: impl FnOnce(ReplySender) -> Command) -> BoxFuture<'static, Response> {
         let (responder, answer) = oneshot::channel();
         let queued = self.commands.try_send(command(responder)).is_ok();
         Box::pin(async move { if queued { answer.await.unwrap_or(Response::NotHere) } else { Response::NotHere } })
     }
 
-    /// Whether commands wait for the loop.
+    /// Returns whether any command waits for the leader's loop.
     pub fn has_commands(&self) -> bool {
         self.commands.capacity() < COMMANDS_MAX
     }
@@ -130,26 +136,27 @@ impl QueueHandle {
         view.await.ok()
     }
 
-    /// The length once consumers have taken what they can; `None` if this node does not lead.
+    /// Returns the queue's length after consumers have received all that their credit allows. Returns `None` if this
+    /// node is not the leader or the command channel is full.
     pub async fn length(&self) -> Option<Length> {
         let (responder, length) = oneshot::channel();
         self.commands.try_send(Command::Length(responder)).ok()?;
         length.await.ok()
     }
 
-    /// Reports to the loop that these records are missing from the log.
+    /// Tells the leader's loop that the log no longer contains the records at `offsets`.
     pub fn missing(&self, offsets: Vec<i64>) {
         if !offsets.is_empty() {
             let _asked_again = self.commands.try_send(Command::Missing(offsets));
         }
     }
 
-    /// Asks the loop to complete [`Self::recent`].
+    /// Asks the leader's loop to read the rest of the log's tail, which completes the result of `recent`.
     pub fn read_tail(&self) {
         let _asked_again = self.commands.try_send(Command::ReadTail);
     }
 
-    /// The statistics that only the loop knows, as of its last turn.
+    /// Locks the statistics that the leader's loop published in its last iteration.
     pub fn stats(&self) -> MutexGuard<'_, LeaderStats> {
         self.stats.lock()
     }
@@ -160,6 +167,7 @@ impl QueueHandle {
 }
 
 impl Command {
+    /// Rejects the command with `NotHere`, so that its sender retries. A command with another response type is dropped.
     pub fn refuse(self) {
         match self {
             Command::SyncConsumers { responder, .. }

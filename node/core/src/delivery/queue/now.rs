@@ -1,10 +1,10 @@
-//! The moment of a leader's turn.
+//! The current time, as a queue's leader passes it through one iteration of its loop.
 
-/// The time, by two clocks.
+/// One instant, read from both the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Now {
-    /// Milliseconds since 1970: when messages are due, and expire.
+    /// Milliseconds since 1970. Decides when delayed messages become ready and when messages expire.
     pub(crate) wall: i64,
-    /// Milliseconds that never go back: how long a delivery lasts.
+    /// Monotonic milliseconds. Measures how long a consumer has held a message.
     pub(crate) steady: i64,
 }

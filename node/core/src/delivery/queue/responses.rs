@@ -1,20 +1,23 @@
-//! The answers between a queue's leader and its gateways for which the peer format has no variants of their own.
-//! Released builds must decode them, so they travel as other variants; only this file knows as which.
+//! Responses between a queue's leader and its gateways that have no variant of their own in the peer format.
+//!
+//! Nodes of older releases must be able to decode these responses, so each is sent as an existing variant with another
+//! name. Only this file defines that mapping.
 use model::{GroupId, NodeId};
 
 use crate::delivery::context::DeliveryContext;
 use crate::rpc::queues::{ConsumerRefused, Request, Response, Unpublished};
 
-/// The outcome of a message whose leader was deposed before its commit. The gateway resends the message, as after
-/// `NotHere`, but a first copy may exist. Apart from this, only a dead letter is ever early.
+/// The outcome of a publish whose leader was deposed before the commit. The gateway resends the message, as after
+/// `NotHere`, but the log may already contain a copy. `Early` is free for this purpose, because it otherwise applies
+/// only to dead letters.
 pub(crate) const MAYBE_APPENDED: Unpublished = Unpublished::Early;
 
-/// A gateway's answer to [`Request::ReportConsumers`].
+/// A gateway's response to `Request::ReportConsumers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GatewayState {
     /// The gateway has no consumers of the queue, and nothing to report.
     Idle,
-    /// The gateway is about to send its consumers.
+    /// The gateway is about to report its consumers with `Request::SyncConsumers`.
     WillSync,
 }
 
@@ -32,8 +35,8 @@ impl GatewayState {
 }
 
 impl DeliveryContext {
-    /// Asks `gateway` for its consumers of the queue in `group`; `None` if the gateway does not answer. The request is
-    /// queued before this returns.
+    /// Asks `gateway` to report its consumers of the queue in `group`. The request is queued before this function
+    /// returns. The future yields `None` if the gateway does not respond.
     pub(crate) fn ask_gateway(
         &self,
         gateway: NodeId,
@@ -47,14 +50,15 @@ impl DeliveryContext {
 /// Why a leader does not admit a consumer that a gateway reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotAdmitted {
-    /// The consumer conflicts with an exclusive one, or is exclusive and not alone.
+    /// The queue has an exclusive consumer, or this consumer wants exclusive access and the queue has other consumers.
     Exclusive,
-    /// Messages that the consumer holds were redelivered while its node was silent.
+    /// The leader redelivered messages that the consumer holds, because the consumer's gateway was unresponsive.
     MessagesLost,
 }
 
 impl NotAdmitted {
-    /// The leader's response to a sync in which it refused these consumers.
+    /// Builds the leader's response to `Request::SyncConsumers` from the numbers of the rejected consumers and the
+    /// reasons.
     pub(crate) fn response(refused: Vec<(u64, Self)>) -> Response {
         let refused = refused.into_iter().map(|(consumer, why)| match why {
             Self::Exclusive | Self::MessagesLost => (consumer, ConsumerRefused::Exclusive),
@@ -62,8 +66,8 @@ impl NotAdmitted {
         Response::ConsumersSynced(refused.collect())
     }
 
-    /// Both reasons travel as one. A consumer that a leader has admitted before is refused only after its place and
-    /// its messages were given away.
+    /// Recovers the reason for a rejection on the gateway, since both reasons are sent as the same variant. A consumer
+    /// that `was_admitted` earlier is rejected only after its rank and its messages have gone to other consumers.
     pub(crate) fn of(refused: ConsumerRefused, was_admitted: bool) -> Self {
         match refused {
             ConsumerRefused::Exclusive if was_admitted => Self::MessagesLost,

@@ -1,6 +1,8 @@
-//! What a gateway remembers of its consumers for the queue's next leader. It travels as the only part of
-//! `Request::SyncConsumers` and of its response; a released build ignores that part, and sends none.
-//! The floors of resent records travel in the same way, as a part behind the batches of `Request::Append`.
+//! Consumer state that a gateway remembers for the queue's next leader, in addition to `rpc::queues::ConsumerState`.
+//!
+//! The state travels as the only frame part of `Request::SyncConsumers` and of its response. This keeps older releases
+//! compatible: they ignore the part and send none. `Request::Append` uses the same encoding, in a part after its
+//! batches, for the lowest offsets at which resent records may already be stored.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -8,12 +10,14 @@ use model::named::{Report, is_default};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// A consumer's position among those of its queue: the lower, the longer it has waited to be the active one.
+/// A consumer's seniority in its queue. The lower the rank, the longer the consumer has waited to become the single
+/// active consumer.
 pub(crate) type Rank = u64;
 
-/// The part of the request, by the consumer's number.
+/// The frame part of `Request::SyncConsumers`, keyed by consumer number.
 pub(crate) type SyncStates = BTreeMap<u64, SyncState>;
-/// The part of the response: the consumers of the request that the leader has admitted.
+/// The frame part of `Response::ConsumersSynced`: the rank of each reported consumer that the leader has admitted,
+/// keyed by consumer number.
 pub(crate) type Ranks = BTreeMap<u64, Rank>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,13 +26,13 @@ pub(crate) struct SyncState {
     /// No leader has admitted the consumer yet.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) joins: bool,
-    /// The consumer has settled messages, and the gateway has not heard of the commit.
+    /// The consumer has settlements whose commit no leader has confirmed to the gateway yet.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) settles: bool,
-    /// The place that a leader gave the consumer.
+    /// The rank that a leader has assigned to the consumer, if any.
     #[serde(rename = "place", skip_serializing_if = "is_default")]
     pub(crate) rank: Option<Rank>,
-    /// A quota delays the consumer's answers, so its deliveries must not time out.
+    /// A quota delays the consumer's acknowledgements, so its deliveries must not time out.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) renews: bool,
 }
@@ -37,7 +41,7 @@ pub(crate) fn to_parts(value: impl Serialize) -> Vec<Bytes> {
     vec![storage::codec::encode(&Report(value))]
 }
 
-/// `None` if the sender is a released build.
+/// Decodes the first frame part. Returns `None` if the part is invalid or missing, as it is from an older release.
 pub(crate) fn from_parts<T: DeserializeOwned>(parts: &[Bytes]) -> Option<T> {
     let part = parts.first()?;
     let Report(value) = storage::codec::decode(part, part.len()).ok()?;

@@ -1,5 +1,6 @@
-//! The consumers and getters of a queue on this node, with the messages that each holds. Invariant: a settled message
-//! stays held until the leader reports the commit.
+//! A gateway's record of one queue consumer or `basic.get`, with the messages that it holds.
+//!
+//! Invariant: a settled message stays held until the leader confirms that the settlement is committed.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -12,19 +13,21 @@ use crate::delivery::queue::sync_state::{Rank, SyncState};
 use crate::delivery::types::{AnswerDelay, CREDIT_MAX, ConsumeError, ConsumerSpec, MessagesLost, QueueEvent};
 use crate::rpc::queues::{ConsumerRefused, ConsumerState, Hold};
 
-/// A consumer with more unread bytes than this is paused.
+/// The gateway pauses a consumer when more than this many delivered bytes wait for its connection to read them.
 pub(super) const UNREAD_MAX: usize = 4 << 20;
 
-/// A message that a consumer holds.
+/// A delivered message whose settlement is not known to be committed.
 pub(super) struct Held {
     pub(super) failures: u32,
-    /// Identifies the delivery: a message may be redelivered before its last settlement is reported committed.
+    /// Distinguishes deliveries of the same offset. A requeued message can arrive again before the leader has confirmed
+    /// the requeue.
     pub(super) serial: u64,
     pub(super) settled: Option<Verdict>,
 }
 
 impl Held {
-    /// Whether a new leader must hear of this message. One that was requeued without a failure needs no claim.
+    /// Returns whether the gateway reports this message to a leader as held. A message that was requeued without
+    /// counting a failure is left out, since the leader may simply deliver it again.
     fn is_claimed(&self) -> bool {
         !matches!(self.settled, Some(Verdict::Release { counted: false, .. }))
     }
@@ -34,18 +37,20 @@ impl Held {
 pub(super) struct ConsumerSignals {
     /// Fires once the consumer has left and all its messages are requeued or settled.
     pub(super) departed: Option<oneshot::Sender<()>>,
-    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    /// Fires if the leader redelivers this consumer's messages because this node was unresponsive.
     pub(super) lost: Option<oneshot::Sender<MessagesLost>>,
 }
 
-/// A consumer, or the holder of one get.
+/// A consumer on this gateway. Each `basic.get` also has such an entry, which holds the fetched message.
 pub(super) struct Consumer {
     pub(super) credit: u32,
     priority: i32,
     pub(super) exclusive: bool,
     max_rate: Option<u32>,
+    /// Whether this entry only holds messages (for a get, or after a cancel), and does not count as a consumer.
     pub(super) gets: bool,
     pub(super) held: BTreeMap<i64, Held>,
+    /// Whether the leader is told a credit of zero, because `unread` has exceeded `UNREAD_MAX`.
     pub(super) paused: bool,
     pub(super) answer_delay: AnswerDelay,
     pub(super) unread: Arc<AtomicUsize>,
@@ -56,7 +61,7 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    /// `joined` receives whether the leader accepts the consumer.
+    /// Creates a consumer that no leader has admitted yet. `joined` receives the leader's decision.
     pub(super) fn new(
         spec: &ConsumerSpec,
         events: mpsc::UnboundedSender<QueueEvent>,
@@ -79,7 +84,7 @@ impl Consumer {
         }
     }
 
-    /// The holder of one get.
+    /// Creates the entry that holds the message of one `basic.get`.
     pub(super) fn asking() -> Self {
         let events = mpsc::unbounded_channel().0;
         let joined = oneshot::channel().0;
@@ -93,7 +98,7 @@ impl Consumer {
         ConsumerState { consumer, credit, priority, exclusive, max_rate, gets, holds }
     }
 
-    /// Whether no leader has admitted the consumer yet.
+    /// Returns whether the consumer still waits for its first admission by a leader.
     pub(super) fn joins(&self) -> bool {
         self.joined.is_some()
     }
@@ -103,14 +108,14 @@ impl Consumer {
         SyncState { joins: self.joins(), settles, rank: self.rank, renews: self.answer_delay != AnswerDelay::None }
     }
 
-    /// Reports the outcome of joining. Only the first call has an effect.
+    /// Tells the caller of `consume` whether the consumer was admitted. Only the first call has an effect.
     pub(super) fn finish_join(&mut self, joined: Result<(), ConsumeError>) {
         if let Some(responder) = self.joined.take() {
             let _gone = responder.send(joined);
         }
     }
 
-    /// Tells the consumer that the leader of `queue` refuses it, and returns the reason.
+    /// Notifies the consumer that the leader of `queue` has rejected it, and returns the reason.
     pub(super) fn refuse(mut self, refused: ConsumerRefused, queue: &str) -> NotAdmitted {
         let reason = NotAdmitted::of(refused, self.joined.is_none());
         match reason {
@@ -127,13 +132,13 @@ impl Consumer {
     }
 }
 
-/// The state of a consumer that has left with uncommitted settlements: it has no credit and does not count as a
-/// consumer.
+/// Builds the state to report for a consumer that has left with uncommitted settlements. The entry keeps its messages
+/// from being redelivered, but has no credit and does not count as a consumer.
 pub(super) fn departed_state(consumer: u64, holds: Vec<Hold>) -> ConsumerState {
     ConsumerState { consumer, credit: 0, priority: 0, exclusive: false, max_rate: None, gets: true, holds }
 }
 
-/// Packs the claimed messages into ranges.
+/// Packs the held messages that a leader must know about into ranges of consecutive offsets with equal failure counts.
 pub(super) fn holds(all: &BTreeMap<i64, Held>) -> Vec<Hold> {
     let mut holds: Vec<Hold> = Vec::new();
     for (offset, Held { failures, .. }) in all.iter().filter(|(_, held)| held.is_claimed()) {

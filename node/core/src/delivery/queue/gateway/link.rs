@@ -1,6 +1,8 @@
-//! This node's link to one queue: finds the leader, sends it the pending requests, and sends them again after a change
-//! of leader. Bounded: one publish request and `SETTLES_MAX` settle requests in flight. Invariant: requests to one
-//! leader leave in order. Never decides what becomes of a message.
+//! A gateway's link to one queue: a task that finds the queue's leader, sends it the pending requests, and resends them
+//! after a failover. The link only relays; the leader decides what becomes of a message.
+//!
+//! Invariants: requests to one leader are sent in order. At most one publish request and `SETTLES_MAX` settle requests
+//! are in flight.
 mod subscription;
 
 use std::fmt;
@@ -32,16 +34,17 @@ use crate::log::linger::{Linger, LingerLimits};
 use crate::peer::link::Failure;
 use crate::rpc::queues::{Attachment, Item, Request, Response, Unpublished};
 
-/// The pauses between attempts to reach a leader. A new queue has a leader within milliseconds.
+/// The backoff between attempts to reach a leader. It starts short, because a new queue has a leader within
+/// milliseconds.
 pub(crate) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));
 /// How often a link with consumers checks for a new leader.
-const LEADER_CHECK: Duration = Duration::from_millis(200);
-/// How often the full list of consumers is resent: the leader may have given up on this node meanwhile.
-const REMIND: Duration = Duration::from_secs(5);
-/// Settle requests in flight; further settlements are batched meanwhile.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a link resends its full list of consumers, in case the leader has dropped this node as unresponsive.
+const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(5);
+/// The maximum number of settle requests in flight. Further settlements wait, and are then sent as a batch.
 const SETTLES_MAX: usize = 16;
 
-type Answer = Result<(Response, Vec<Bytes>), Failure>;
+type RpcResult = Result<(Response, Vec<Bytes>), Failure>;
 
 pub(crate) struct Link {
     context: DeliveryContext,
@@ -49,31 +52,34 @@ pub(crate) struct Link {
     session: u64,
     state: Mutex<State>,
     wake: Notify,
-    /// Notified when a request has ended.
+    /// Notified when a request completes or the link ends, to wake the callers of `until`.
     progress: Notify,
 }
 
-/// A finished request with its response or failure.
+/// A finished request with its response or failure. `Settled` and `Got` begin with the number of the attachment in
+/// which they were sent.
 enum Completed {
-    /// With the term of the leader that was asked.
-    Published(Vec<QueuedPublish>, u64, Answer),
-    ConsumersSynced(SyncReport, Answer),
-    Settled(u64, Vec<PendingSettlement>, Answer),
-    Got(u64, (u64, oneshot::Sender<GetOutcome>), Answer),
+    /// The messages of a publish request, and the term of the leader to which they were sent.
+    Published(Vec<QueuedPublish>, u64, RpcResult),
+    ConsumersSynced(SyncReport, RpcResult),
+    Settled(u64, Vec<PendingSettlement>, RpcResult),
+    Got(u64, (u64, oneshot::Sender<GetOutcome>), RpcResult),
 }
 
 struct InFlight {
     all: FuturesUnordered<BoxFuture<'static, Completed>>,
     /// When the publish request in flight was sent.
     publishing: Option<Instant>,
-    /// The offsets below this one were taken before that request was sent.
+    /// An offset that the log had reached before the current publish request was sent. No record of that request can
+    /// have a lower offset.
     floor: i64,
     linger: Linger,
     settles: usize,
-    /// No request is sent before this time.
+    /// The end of the current backoff. No request is sent before this time.
     again_at: Instant,
     pauses: Pauses,
-    reminded: Instant,
+    /// When the full list of consumers was last sent.
+    full_sync_at: Instant,
 }
 
 impl InFlight {
@@ -86,7 +92,7 @@ impl InFlight {
             settles: 0,
             again_at: now,
             pauses: BACKOFF,
-            reminded: now,
+            full_sync_at: now,
         }
     }
 
@@ -97,7 +103,7 @@ impl InFlight {
 }
 
 impl Link {
-    /// The caller must spawn [`Link::run`].
+    /// Creates a link, which sends nothing until the caller spawns `Link::run`.
     pub(super) fn new(context: DeliveryContext, queue: Arc<Queue>, session: u64) -> Arc<Self> {
         Arc::new(Self {
             context,
@@ -109,6 +115,7 @@ impl Link {
         })
     }
 
+    /// Applies `change` to the state, and wakes the link's task to send any resulting requests.
     fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let changed = change(&mut self.state.lock());
         self.wake.notify_one();
@@ -150,7 +157,8 @@ impl Link {
         self.change(|state| state.settle(consumer, offset, verdict));
     }
 
-    /// Queues the settlement before it returns. The future ends with the commit, or with the queue.
+    /// Queues a settlement before it returns. The future resolves once the settlement is committed or the queue is
+    /// deleted. It fails if the leader has already rejected the consumer.
     pub(super) fn settle_awaited(
         self: Arc<Self>,
         consumer: u64,
@@ -198,18 +206,20 @@ impl Link {
         self.progress.notify_waiters();
     }
 
-    /// Waits until the requeues and rejections so far are committed. An acknowledgement changes no count meanwhile.
+    /// Waits until all requeues and rejections made so far on this link are committed. Plain acknowledgements are not
+    /// awaited, because they do not change which messages are ready.
     pub(super) async fn verdicts_committed(&self) {
         let last = self.state.lock().progress.last_verdict;
         self.until(|state| state.progress.has_committed(last)).await;
     }
 
-    /// Waits until the leader knows of the changes of consumers so far.
+    /// Waits until the leader has confirmed all consumer changes made so far on this link.
     pub(super) async fn consumers_reported(&self) {
         let needed = self.state.lock().report_needed();
         self.until(|state| state.progress.answered >= needed).await;
     }
 
+    /// Waits until `is_done` holds or the link has ended.
     async fn until(&self, is_done: impl Fn(&State) -> bool) {
         let is_done = || {
             let state = self.state.lock();
@@ -228,20 +238,21 @@ impl Link {
         &self.queue
     }
 
-    /// Messages from the leader.
+    /// Handles the leader's `Request::Deliver`. Responds with `NotHere` if the attachment is stale or belongs to an
+    /// earlier run of this node.
     pub(crate) fn deliver(&self, attachment: Attachment, push: u64, items: &[Item], parts: &[Bytes]) -> Response {
         let ours = attachment.session == self.session;
         let taken = ours && self.change(|state| state.deliver(attachment, push, items, parts));
         if taken { Response::Done } else { Response::NotHere }
     }
 
-    /// Whether the link has no consumers and nothing to report.
-    /// Also wakes the link, so that it finds a new leader at once.
+    /// Returns whether the link has no consumers and nothing to report. A new leader asks this, so the call also wakes
+    /// the link's task to find that leader at once.
     pub(crate) fn is_idle(&self) -> bool {
         self.change(|state| !state.is_needed())
     }
 
-    /// Works until the queue is gone.
+    /// Sends the link's requests and handles their responses until the queue is deleted.
     pub(super) async fn run(self: Arc<Self>) {
         let now = Instant::now();
         let mut in_flight = InFlight::new(now);
@@ -259,7 +270,8 @@ impl Link {
         }
     }
 
-    /// Sends the pending requests. Returns when to run again if nothing wakes the link.
+    /// Sends the pending requests. Returns when to call it again at the latest, or `None` if the link can sleep until
+    /// it is woken.
     fn step(&self, in_flight: &mut InFlight) -> Option<Instant> {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -276,8 +288,8 @@ impl Link {
             return Some(in_flight.again_at);
         };
         if state.is_needed() {
-            // A new leader needs the consumers first. An attached leader needs the settlements before it hears of
-            // departures.
+            // The order matters. A new leader must learn of the consumers before their settlements, whereas an attached
+            // leader must receive the settlements before it learns of departures.
             if state.is_attached(leader, leadership.term, self.boot_of(leader)) {
                 self.settle_all(&mut state, leader, in_flight);
             }
@@ -289,15 +301,16 @@ impl Link {
             return Some(now + BACKOFF.longest());
         }
         if in_flight.publishing.is_none() && state.publish_bytes() > 0 {
+            // Wait briefly for more messages to fill the request, as Kafka's `linger.ms` does.
             if state.publish_bytes() < in_flight.linger.wanted(now) {
                 return in_flight.linger.until();
             }
             self.publish_all(&mut state, leader, leadership.term, in_flight);
         }
-        state.is_needed().then_some(now + LEADER_CHECK)
+        state.is_needed().then_some(now + LEADER_CHECK_INTERVAL)
     }
 
-    /// Fails the publishes that have waited too long.
+    /// Fails the publishes that no leader has accepted within `LEADER_TIMEOUT`.
     fn expire(&self, state: &mut State, now: Instant) {
         let expired = state.take_expired(now, LEADER_TIMEOUT);
         let lost = expired.iter().filter(|waiting| waiting.message.unconfirmed).count();
@@ -316,30 +329,31 @@ impl Link {
         }
     }
 
-    /// The boot id of the leader's process, if its heartbeats arrive.
+    /// Returns the boot id of the leader's process, or `None` if this node receives no heartbeats from it.
     fn boot_of(&self, leader: NodeId) -> Option<u64> {
         self.context.router.hears(leader)
     }
 
-    fn send(&self, to: NodeId, request: Request, parts: Vec<Bytes>) -> BoxFuture<'static, Answer> {
+    fn send(&self, to: NodeId, request: Request, parts: Vec<Bytes>) -> BoxFuture<'static, RpcResult> {
         self.context.send_request(to, self.queue.partition_group, request, parts)
     }
 
-    /// Reports changed consumers; all consumers if the leader is new or `REMIND` has passed.
+    /// Reports the changed consumers to the leader. Sends the full list instead if the link has to attach first, or if
+    /// `FULL_SYNC_INTERVAL` has passed since the last full list.
     fn sync_consumers(&self, state: &mut State, leader: NodeId, term: u64, in_flight: &mut InFlight, now: Instant) {
         let boot = self.boot_of(leader);
         let other = !state.is_attached(leader, term, boot);
         if other {
             state.attach(leader, term, boot);
         }
-        let all = other || now >= in_flight.reminded + REMIND;
+        let all = other || now >= in_flight.full_sync_at + FULL_SYNC_INTERVAL;
         let (changed, gone) = state.take_changes();
         let consumers = if all { state.all_consumers() } else { changed };
         if !all && consumers.is_empty() && gone.is_empty() {
             return;
         }
         if all {
-            in_flight.reminded = now;
+            in_flight.full_sync_at = now;
         }
         let attachment = state.attachment(self.session);
         let report = state.report(&consumers);
@@ -383,7 +397,7 @@ impl Link {
             in_flight.floor = in_flight.floor.max(committed.unwrap_or(0));
         }
 
-        // Released builds know only the request without ids.
+        // Older releases do not know `Append`, so it is used only when a message needs an id.
         let request = match has_ids {
             true => Request::Append(waiting.iter().map(|waiting| (waiting.message.options, waiting.id)).collect()),
             false => Request::Publish(waiting.iter().map(|waiting| waiting.message.options).collect()),
@@ -467,11 +481,12 @@ impl Link {
     }
 }
 
-/// Reports each outcome to its publisher. Returns the messages to send again: those not appended and those in doubt.
-/// Raises the link's `floor` above the confirmed records, for a node that has no replica.
+/// Reports each outcome of a publish request to its publisher. Returns the messages to resend, because they were not
+/// appended or their outcome is unknown. Also raises the link's `floor` above the confirmed records, since a node
+/// without a replica cannot read the log's high watermark.
 fn published(
     mut waiting: Vec<QueuedPublish>,
-    answer: Answer,
+    answer: RpcResult,
     floor: &mut i64,
     doubt: impl Fn(String) -> Doubt,
 ) -> Vec<QueuedPublish> {
@@ -505,6 +520,7 @@ fn published(
                 again.push(one);
                 continue;
             }
+            // A publisher without confirms cannot be told of the failure, so the link keeps trying.
             Err(Unpublished::Failed(_)) if one.message.unconfirmed => {
                 again.push(one);
                 continue;
@@ -541,7 +557,8 @@ mod tests {
 
     const LEADS_ON: Duration = Duration::from_secs(1);
 
-    /// Two publishes in doubt from term 3: one awaits a confirm, the other does not.
+    /// Returns a state with two publishes of term 3 whose outcome is unknown, and their receivers. Only the first
+    /// publish has a confirm.
     fn in_doubt() -> (State, Outcome, Outcome) {
         let ((confirmed, nack), (plain, nothing)) = (waiting(false), waiting(true));
         let doubt = |why| Doubt { term: 3, until: Instant::now() + LEADS_ON, why };

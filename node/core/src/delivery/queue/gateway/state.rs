@@ -1,6 +1,8 @@
-//! The state of a link: consumers, their messages, pending settlements and pending publishes. Invariant: a settlement
-//! is kept, and resent unchanged, until it is reported committed. Until then leaders also hear of its consumer, even
-//! one that has left; otherwise they would redeliver the message.
+//! The state of a gateway's link to one queue: its consumers, the messages that they hold, and the settlements and
+//! publishes that wait to be sent. This file does no I/O; `link.rs` sends the requests.
+//!
+//! Invariant: a settlement is kept, and resent unchanged, until a leader confirms its commit. Until then the link also
+//! keeps reporting the consumer, even if it has left, because a leader would otherwise redeliver the message.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,18 +24,19 @@ use crate::delivery::types::{
 };
 use crate::rpc::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settled};
 
-/// Bytes that wait to be published on one link.
+/// The maximum bytes of publishes that wait on one link.
 const PUBLISH_BYTES_MAX: usize = 64 << 20;
-/// Bytes and messages of one publish.
+/// The maximum bytes of one publish request. A larger message is sent alone.
 const BATCH_BYTES: usize = 1 << 20;
+/// The maximum number of messages in one publish request.
 const BATCH_MESSAGES: usize = 512;
-/// Settlements of one request.
+/// The maximum number of settlements in one request.
 const SETTLED_MAX: usize = 4_096;
 
-/// The outcome of a publish, with its position if the writer has asked for an id.
+/// The outcome of a publish, with the record's position if the publisher has asked for a stream id.
 pub(super) type Published = Result<Option<Position>, PublishError>;
 
-/// A message that is not confirmed.
+/// A published message whose commit no leader has confirmed yet.
 pub(super) struct QueuedPublish {
     pub(super) message: Message,
     pub(super) id: Option<WantedId>,
@@ -41,48 +44,54 @@ pub(super) struct QueuedPublish {
     pub(super) responder: oneshot::Sender<Published>,
     /// Set if a leader may have appended the message without responding.
     pub(super) doubt: Option<Doubt>,
-    /// Set if a leader may have appended a message with an id: that copy has this offset or a later one.
+    /// The lowest offset at which an earlier attempt may have stored the message, which tells the leader how far back
+    /// to search for a duplicate. Set only for a message with an `id`.
     pub(super) floor: Option<i64>,
 }
 
 impl QueuedPublish {
-    /// Notes that a leader may have appended the message, at `floor` or later.
+    /// Records that a leader may have appended the message at offset `floor` or later. The first floor is kept, because
+    /// it also covers later attempts. Has no effect on a message without an `id`.
     pub(super) fn note_floor(&mut self, floor: i64) {
         self.floor = self.floor.or(self.id.and(Some(floor)));
     }
 }
 
-/// The outcome of a publish is unknown. A later leader recognises a duplicate; the same leader does not.
+/// Marks a publish whose outcome is unknown. Only a leader of a later term recognizes a resent message as a duplicate,
+/// so the link waits to see whether the leader changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Doubt {
-    /// The term of the leader that had it.
+    /// The term of the leader to which the message was sent.
     pub(super) term: u64,
-    /// A dead leader is detected by this time, so a leader that still leads then is alive.
+    /// When the wait for a new leader ends. A dead leader is detected by this time, so a node that still leads then is
+    /// alive.
     pub(super) until: Instant,
     pub(super) why: String,
 }
 
-/// The message and the number still ready, or `None` if no message is ready.
+/// The result of a `basic.get`: the message and the number of messages still ready, or `None` if no message is ready.
 pub(super) type GetOutcome = Result<Option<(Delivered, u64)>, ConsumeError>;
 
-/// A settlement, and which delivery it is of.
+/// A settlement whose commit no leader has confirmed yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingSettlement {
     pub(super) settled: Settled,
+    /// The `Held::serial` of the delivery that is settled.
     serial: u64,
-    /// Its number in [`Progress`], unless it is an acknowledgement that nobody awaits.
+    /// The settlement's sequence number in `Progress`, or `None` for an acknowledgement that no caller awaits.
     verdict: Option<u64>,
 }
 
-/// How far the leader has followed this link, for requests that must not overtake its work.
+/// Tracks which of the link's settlements and consumer syncs the leader has confirmed, so that a later request, such as
+/// a count, can wait for them instead of overtaking them.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Counts requeues, rejections and awaited acknowledgements.
+    /// The sequence number of the latest requeue, rejection or awaited acknowledgement.
     pub(super) last_verdict: u64,
     uncommitted: BTreeSet<u64>,
-    /// Counts the syncs of consumers.
+    /// The sequence number of the latest `SyncConsumers` request.
     reported: u64,
-    /// The last sync that a leader has answered.
+    /// The sequence number of the latest `SyncConsumers` request to which a leader has responded.
     pub(super) answered: u64,
 }
 
@@ -93,7 +102,7 @@ impl Progress {
         self.last_verdict
     }
 
-    /// Whether all verdicts up to this one are committed.
+    /// Returns whether all settlements with sequence numbers up to and including `verdict` are committed.
     pub(super) fn has_committed(&self, verdict: u64) -> bool {
         self.uncommitted.first().is_none_or(|first| *first > verdict)
     }
@@ -101,43 +110,47 @@ impl Progress {
 
 /// What one `SyncConsumers` request reported, kept until its response arrives.
 pub(super) struct SyncReport {
-    /// Its number in [`Progress`].
+    /// The request's sequence number in `Progress`.
     number: u64,
     pub(super) attachment: u64,
     /// The consumers that the request lists.
     consumers: Vec<u64>,
-    /// Watched consumers that have left and whose settlements are all committed.
+    /// The departed consumers whose settlements are all committed, and whose watchers are notified when the response
+    /// arrives.
     finished: Vec<u64>,
 }
 
+/// The link's current registration with a leader of the queue.
 #[derive(Default)]
 struct AttachmentState {
     /// The leader and its term; `None` while detached.
     to: Option<(NodeId, u64)>,
-    /// The leader's boot id, if known. A leader of 0.3.0 can keep its term across a restart, but not its attachments.
+    /// The leader's boot id, if known. A leader that runs release 0.3.0 can keep its term across a restart, but forgets
+    /// its attachments, so the term alone does not prove that the link is attached.
     boot: Option<u64>,
-    /// The highest term so far; kept while detached.
+    /// The highest term of any leader that the link has attached to. It is kept while the link is detached.
     term: u64,
     /// The number of the latest attachment.
     number: u64,
     /// The number of the last push received in this attachment.
     pushes: u64,
-    /// The last update did not reach the leader, so it may still count consumers that have left. Send the full list
-    /// again, even if it is empty.
+    /// Set after a failed request, because the leader may still count consumers that have left. The link must then send
+    /// the full list of consumers again, even if the list is empty.
     must_resync: bool,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     consumers: BTreeMap<u64, Consumer>,
-    /// The uncommitted settlements of consumers that have left.
+    /// The messages with uncommitted settlements of consumers that have left, by consumer number and offset.
     departed: BTreeMap<u64, BTreeMap<i64, Held>>,
     /// Watchers to notify once the leader knows that their consumer has left.
     departing: BTreeMap<u64, oneshot::Sender<()>>,
     last_consumer: u64,
     last_serial: u64,
-    /// Consumers to report in the next sync.
+    /// The consumers whose state the next sync must report to the leader.
     changed: BTreeSet<u64>,
+    /// The consumers whose departure has yet to be reported to the leader.
     gone: BTreeSet<u64>,
     settling: VecDeque<PendingSettlement>,
     pub(super) progress: Progress,
@@ -154,30 +167,34 @@ impl State {
         self.over.is_some()
     }
 
-    /// Whether the link needs an attachment: it has consumers, gets, settlements or departures to report.
+    /// Returns whether the link must be attached to a leader, because it has consumers, gets, settlements or departures
+    /// to report. Publishes need no attachment.
     pub(super) fn is_needed(&self) -> bool {
         let has_no_consumers = self.consumers.is_empty() && self.departed.is_empty() && self.gone.is_empty();
         self.attachment.must_resync || !has_no_consumers || !self.settling.is_empty() || !self.gets.is_empty()
     }
 
-    /// Whether a request waits to be sent.
+    /// Returns whether the link has any request to send to the leader.
     pub(super) fn is_waiting(&self) -> bool {
         let all_sent =
             self.changed.is_empty() && self.gone.is_empty() && self.settling.is_empty() && self.gets.is_empty();
         !all_sent || !self.publishes.is_empty() || (self.attachment.to.is_none() && !self.consumers.is_empty())
     }
 
-    /// `boot` is the leader's boot id, if known.
+    /// Returns whether the link is attached to `leader` in `term`. If the leader's `boot` id is known, it must match
+    /// too.
     pub(super) fn is_attached(&self, leader: NodeId, term: u64, boot: Option<u64>) -> bool {
         self.attachment.to == Some((leader, term)) && (boot.is_none() || boot == self.attachment.boot)
     }
 
-    /// A leader of an earlier term is deposed without knowing it, and would redeliver settled messages.
+    /// Returns whether the link may send to a leader of `term`. A leader older than the link's latest attachment is
+    /// deposed without knowing it, and would redeliver settled messages.
     pub(super) fn may_follow(&self, term: u64) -> bool {
         term >= self.attachment.term
     }
 
-    /// Starts a new attachment. The caller must send the full list of consumers.
+    /// Starts a new attachment to `leader`. This discards the unreported consumer changes, so the caller must send the
+    /// full list of consumers.
     pub(super) fn attach(&mut self, leader: NodeId, term: u64, boot: Option<u64>) {
         self.attachment.to = Some((leader, term));
         self.attachment.term = term;
@@ -188,7 +205,7 @@ impl State {
         self.gone.clear();
     }
 
-    /// Ends the attachment after a failed request, unless a newer one exists.
+    /// Ends `attachment` after one of its requests has failed. Has no effect if a newer attachment has replaced it.
     pub(super) fn detach(&mut self, attachment: u64) {
         if self.attachment.number == attachment {
             self.attachment.to = None;
@@ -200,7 +217,7 @@ impl State {
         Attachment { session, number: self.attachment.number }
     }
 
-    /// Adds a consumer. Returns its number and its count of unread bytes.
+    /// Adds a consumer. Returns its number, and the shared counter of delivered bytes that its connection has not read.
     pub(super) fn join(
         &mut self,
         spec: &ConsumerSpec,
@@ -212,7 +229,7 @@ impl State {
         (number, self.consumers[&number].unread.clone())
     }
 
-    /// Queues a get. Returns the number of the consumer that will hold the message.
+    /// Queues a `basic.get`. Returns the number of the consumer entry that will hold the message.
     pub(super) fn get(&mut self, responder: oneshot::Sender<GetOutcome>) -> u64 {
         let number = self.add(Consumer::asking());
         self.gets.push_back((number, responder));
@@ -225,8 +242,8 @@ impl State {
         self.last_consumer
     }
 
-    /// Resolves once the consumer has left and all its messages are requeued or settled.
-    /// `None` if it has a watcher already.
+    /// Returns a receiver that fires once the consumer has left and all its messages are requeued or settled. Returns
+    /// `None` if the consumer is unknown or its departure is already being watched.
     pub(super) fn watch_departure(&mut self, number: u64) -> Option<oneshot::Receiver<()>> {
         let signals = &mut self.consumers.get_mut(&number)?.signals;
         let (finished, receiver) = oneshot::channel();
@@ -236,7 +253,8 @@ impl State {
         })
     }
 
-    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    /// Returns a receiver that fires if the leader redelivers this consumer's messages because this node was
+    /// unresponsive.
     pub(super) fn watch_loss(&mut self, number: u64) -> oneshot::Receiver<MessagesLost> {
         let (lost, receiver) = oneshot::channel();
         if let Some(consumer) = self.consumers.get_mut(&number) {
@@ -278,6 +296,8 @@ impl State {
         }
     }
 
+    /// Removes a consumer. The leader requeues its unsettled messages once the departure is reported. Its settled
+    /// messages stay in `departed` until their commit.
     pub(super) fn leave(&mut self, number: u64) {
         self.changed.remove(&number);
         if let Some(mut consumer) = self.consumers.remove(&number).filter(|_| !self.is_over()) {
@@ -296,7 +316,8 @@ impl State {
         self.queue_settlement(number, offset, verdict, verdict != Verdict::Accept);
     }
 
-    /// Returns the number in [`Progress`] to wait for; `None` if the leader has given the consumer's messages away.
+    /// Queues a settlement, and returns the sequence number to pass to `Progress::has_committed`. Returns `None` if the
+    /// leader has rejected the consumer and given its messages to other consumers.
     pub(super) fn settle_awaited(&mut self, number: u64, offset: i64, verdict: Verdict) -> Option<u64> {
         self.queue_settlement(number, offset, verdict, true);
         self.consumers.contains_key(&number).then_some(self.progress.last_verdict)
@@ -313,7 +334,9 @@ impl State {
         }
     }
 
-    /// A message without a confirm may exceed the link's bound by `budget_bytes`, all that clients can have sent.
+    /// Queues a publish, or fails if the link has ended or its buffer is full. A publisher without confirms would not
+    /// learn of a failure, so its messages may exceed the limit by `budget_bytes`, the most that this node's clients
+    /// can have in flight.
     pub(super) fn publish(&mut self, waiting: QueuedPublish, budget_bytes: usize) -> Result<(), PublishError> {
         if self.is_over() {
             return Err(PublishError::NotFound);
@@ -330,7 +353,8 @@ impl State {
         Ok(())
     }
 
-    /// Takes the publishes that have waited for `max` or longer. One without a confirm stays while it is awaited.
+    /// Removes and returns the publishes that have waited for `max` or longer. A publish without a confirm does not
+    /// expire while its publisher is connected, because the loss could not be reported.
     pub(super) fn take_expired(&mut self, now: Instant, max: Duration) -> Vec<QueuedPublish> {
         let max = if planted::is(Bug::BlockedPublishDropped) { max / 30 } else { max };
         let old = self.publishes.iter().take_while(|waiting| now.duration_since(waiting.since) >= max).count();
@@ -347,8 +371,9 @@ impl State {
         late
     }
 
-    /// Whether publishing to the leader of `term` may go on. Messages in doubt wait for a later term. If the same
-    /// leader outlasts the wait, those that await a confirm fail and the others are sent again.
+    /// Returns whether the link may publish to the leader of `term`. It may not while a publish with an unknown outcome
+    /// waits for a later term (see `Doubt`). If the same leader outlasts that wait, such publishes fail if they have a
+    /// confirm, and are otherwise resent at the risk of a duplicate.
     pub(super) fn settle_doubts(&mut self, term: u64, now: Instant) -> bool {
         let is_in_doubt = |one: &&QueuedPublish| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
         let Some(until) = self.publishes.front().filter(is_in_doubt).and_then(|one| Some(one.doubt.as_ref()?.until))
@@ -388,7 +413,7 @@ impl State {
         taken
     }
 
-    /// Puts publishes back at the front, in their order.
+    /// Returns publishes to the front of the buffer, in their original order, so that they are sent next.
     pub(super) fn publish_again(&mut self, again: Vec<QueuedPublish>) {
         for waiting in again.into_iter().rev() {
             self.publish_bytes += waiting.message.batch.len();
@@ -401,12 +426,13 @@ impl State {
         self.settling.drain(..count).collect()
     }
 
-    /// Puts settlements that may not be committed back at the front.
+    /// Returns the settlements of a failed request to the front of the buffer, so that they are resent.
     pub(super) fn settle_again(&mut self, again: Vec<PendingSettlement>) {
         again.into_iter().rev().for_each(|pending| self.settling.push_front(pending));
     }
 
-    /// Forgets deliveries whose settlement is committed.
+    /// Forgets the deliveries whose settlements the leader has committed. A departed consumer that holds nothing more
+    /// is then reported as gone.
     pub(super) fn settled(&mut self, done: &[PendingSettlement]) {
         for PendingSettlement { settled, serial, verdict } in done {
             if let Some(verdict) = verdict {
@@ -432,14 +458,16 @@ impl State {
         }
     }
 
-    /// All consumers with their holds, departed ones included.
+    /// Returns the full list of consumers for a sync, with the messages that each holds. It includes departed consumers
+    /// with uncommitted settlements.
     pub(super) fn all_consumers(&self) -> Vec<ConsumerState> {
         let consumers = self.consumers.iter().map(|(number, consumer)| consumer.consumer_state(*number, true));
         consumers.chain(self.departed.iter().map(|(number, held)| departed_state(*number, holds(held)))).collect()
     }
 
-    /// Takes the changed consumers and those that are gone. A consumer is reported gone only after its settlements are
-    /// committed: a new leader would otherwise redeliver those messages.
+    /// Drains the changes for the next sync: the states of changed consumers, and the numbers of consumers that are
+    /// gone. A consumer is reported as gone only after its settlements are committed, because a new leader would
+    /// otherwise redeliver those messages.
     pub(super) fn take_changes(&mut self) -> (Vec<ConsumerState>, Vec<u64>) {
         let changed = std::mem::take(&mut self.changed);
         let departed_state = |number| self.departed.contains_key(&number).then(|| departed_state(number, Vec::new()));
@@ -451,7 +479,8 @@ impl State {
         (changed.into_iter().filter_map(consumer_state).collect(), gone)
     }
 
-    /// Notes a sync of these consumers.
+    /// Numbers a `SyncConsumers` request that lists `consumers`. Returns the report to pass to `synced` with the
+    /// response.
     pub(super) fn report(&mut self, consumers: &[ConsumerState]) -> SyncReport {
         self.progress.reported += 1;
         SyncReport {
@@ -462,13 +491,15 @@ impl State {
         }
     }
 
-    /// The number of the sync that reports the changes so far.
+    /// Returns the sequence number of the sync that covers all consumer changes so far. That sync may not have been
+    /// sent yet.
     pub(super) fn report_needed(&self) -> u64 {
         let has_gone = self.gone.iter().any(|number| !self.departed.contains_key(number));
         self.progress.reported + u64::from(has_gone || !self.changed.is_empty())
     }
 
-    /// `with_holds` says that the sync lists the messages that each consumer holds.
+    /// Builds the frame part of a `SyncConsumers` request. `with_holds` says whether the request lists the messages
+    /// that each consumer holds.
     pub(super) fn sync_states(&self, consumers: &[ConsumerState], with_holds: bool) -> SyncStates {
         let sync_state = |state: &ConsumerState| {
             let sync_state = self.consumers.get(&state.consumer)?.sync_state(with_holds);
@@ -477,7 +508,8 @@ impl State {
         consumers.iter().filter_map(sync_state).collect()
     }
 
-    /// Removes the consumers that the leader refuses. Returns whether one of them lost messages.
+    /// Removes and notifies the consumers that the leader has rejected. Returns whether any was rejected because its
+    /// messages were redelivered.
     pub(super) fn refused(&mut self, refused: &[(u64, ConsumerRefused)], queue: &str) -> bool {
         let mut lost = false;
         for (number, refusal) in refused {
@@ -488,8 +520,8 @@ impl State {
         lost
     }
 
-    /// Applies the leader's response to a sync. `ranks` is `None` if the leader is a released build. Returns false if
-    /// a new consumer is neither admitted nor refused, and must be reported again.
+    /// Applies the leader's response to a sync. `ranks` is `None` if the leader runs an older release. Returns false if
+    /// the leader has neither admitted nor rejected a new consumer, which must then be reported again.
     pub(super) fn synced(&mut self, report: &SyncReport, ranks: Option<&Ranks>) -> bool {
         if self.attachment.to.is_some() && self.attachment.number == report.attachment {
             self.attachment.must_resync = false;
@@ -514,11 +546,13 @@ impl State {
         all_decided
     }
 
-    /// Hands a push to its consumers. Returns false if its attachment is stale.
+    /// Hands the messages of a leader's push to their consumers. Returns false if the attachment is stale or the link
+    /// has ended.
     pub(super) fn deliver(&mut self, attachment: Attachment, push: u64, items: &[Item], parts: &[Bytes]) -> bool {
         if self.attachment.to.is_none() || attachment.number != self.attachment.number || self.is_over() {
             return false;
         }
+        // The leader has repeated a push that already arrived. Confirm it without delivering twice.
         if push <= self.attachment.pushes {
             return true;
         }
@@ -541,7 +575,8 @@ impl State {
         true
     }
 
-    /// Records a delivery; `None` if the consumer has left.
+    /// Records that a consumer holds the message `item`, and returns the delivery. Returns `None` if the consumer has
+    /// left.
     pub(super) fn hold(&mut self, item: &Item, record: &Bytes) -> Option<Delivered> {
         let consumer = self.consumers.get_mut(&item.consumer)?;
         self.last_serial += 1;

@@ -1,5 +1,5 @@
-//! The handle of one consumer, and the task that forwards its events from the link. Bounded: a consumer with more than
-//! `UNREAD_MAX` unread bytes is paused.
+//! The handle through which a protocol controls one consumer, and the task that forwards the link's events to that
+//! consumer. The backlog of events is bounded, because a consumer with more than `UNREAD_MAX` unread bytes is paused.
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -12,14 +12,16 @@ use super::Link;
 use crate::delivery::queue::gateway::holder::UNREAD_MAX;
 use crate::delivery::types::{AnswerDelay, Credit, Events, MessagesLost, QueueEvent};
 
-/// One consumer of a queue, or one reader of a stream. Dropping a consumer requeues its unsettled messages.
+/// The handle of a queue consumer or a stream subscription. Dropping the handle of a queue consumer requeues its
+/// unsettled messages.
 #[derive(Debug)]
 pub struct Subscription(Source);
 
 #[derive(Debug)]
 enum Source {
+    /// A queue consumer, with its number on the link.
     Consumer(Arc<Link>, u64),
-    /// No leader knows a reader, and it has nothing to lose or to give back.
+    /// A stream subscription. The leader does not track it, and it holds no messages that could be lost or requeued.
     Stream(Arc<Queue>, watch::Sender<Credit>),
 }
 
@@ -32,7 +34,8 @@ impl Subscription {
         Self(Source::Stream(stream, credit))
     }
 
-    /// The number by which the queue's leader knows the consumer among those of this node; 0 for a reader.
+    /// Returns the number that identifies the consumer among this node's consumers of the queue, or 0 for a stream
+    /// subscription.
     pub fn number(&self) -> u64 {
         match self.0 {
             Source::Consumer(_, consumer) => consumer,
@@ -40,8 +43,8 @@ impl Subscription {
         }
     }
 
-    /// Settles a delivery. The link resends the settlement, to later leaders too, until it is committed. A reader only
-    /// regains credit, whatever the verdict.
+    /// Acknowledges, requeues or rejects the delivery at `offset`. The link resends the settlement, across failovers,
+    /// until it is committed. A stream subscription ignores the verdict and only regains credit.
     pub fn settle(&self, offset: i64, verdict: Verdict) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.settle(*consumer, offset, verdict),
@@ -49,7 +52,8 @@ impl Subscription {
         }
     }
 
-    /// As [`Self::settle`], for a caller that answers after the commit. Dropping the future takes nothing back.
+    /// Like `settle`, but returns a future that resolves after the commit. It fails if the leader has already given the
+    /// consumer's messages to other consumers. Dropping the future does not cancel the settlement.
     pub fn settle_awaited(&self, offset: i64, verdict: Verdict) -> BoxFuture<'static, Result<(), MessagesLost>> {
         match &self.0 {
             Source::Consumer(link, consumer) => link.clone().settle_awaited(*consumer, offset, verdict),
@@ -67,15 +71,16 @@ impl Subscription {
         }
     }
 
-    /// A reader ignores the delay: it has no timeout, and keeps no message from others.
+    /// Tells the leader that a quota delays this consumer's acknowledgements. A stream subscription ignores the delay,
+    /// because it has no acknowledgement timeout and withholds no message from other consumers.
     pub fn set_answer_delay(&self, delay: AnswerDelay) {
         if let Source::Consumer(link, consumer) = &self.0 {
             link.set_answer_delay(*consumer, delay);
         }
     }
 
-    /// Resolves once the consumer has left and all its messages are requeued or settled.
-    /// `None` if it has a watcher already, and for a reader.
+    /// Returns a receiver that fires once the consumer has left and all its messages are requeued or settled. Returns
+    /// `None` if the departure is already being watched, and for a stream subscription.
     pub fn departure(&self) -> Option<oneshot::Receiver<()>> {
         match &self.0 {
             Source::Consumer(link, consumer) => link.watch_departure(*consumer),
@@ -83,7 +88,8 @@ impl Subscription {
         }
     }
 
-    /// Fires if the leader redelivers this consumer's messages because this node was silent.
+    /// Returns a receiver that fires if the leader redelivers this consumer's messages because this node was
+    /// unresponsive.
     pub fn loss(&self) -> oneshot::Receiver<MessagesLost> {
         match &self.0 {
             Source::Consumer(link, consumer) => link.watch_loss(*consumer),
@@ -98,8 +104,8 @@ impl Subscription {
         }
     }
 
-    /// Cancels the consumer, which may still settle the messages that it holds. Deliveries in flight may still arrive
-    /// and must be requeued.
+    /// Cancels the consumer (`basic.cancel`), which may still settle the messages that it holds. Deliveries in flight
+    /// may still arrive, and the caller must requeue them.
     pub fn retire(&self) {
         match &self.0 {
             Source::Consumer(link, consumer) => link.retire(*consumer),
@@ -116,7 +122,8 @@ impl Drop for Subscription {
     }
 }
 
-/// Forwards events to the consumer, and resumes the consumer once it has caught up.
+/// Forwards one consumer's events from the link to its connection, so that a slow connection never blocks the link.
+/// Resumes a paused consumer once its `unread` bytes have fallen to `UNREAD_MAX`.
 pub(super) async fn pump(
     mut waiting: mpsc::UnboundedReceiver<QueueEvent>,
     events: Events,

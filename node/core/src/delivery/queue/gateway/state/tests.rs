@@ -1,9 +1,9 @@
-//! What a link keeps and reports while consumers come and go, and leaders change.
+//! Tests of what a link remembers and reports to the leader while consumers join and leave, and leaders change.
 
 use super::*;
 use crate::rpc::queues::Hold;
 
-/// A state with a consumer that holds offset 7.
+/// Returns a link state with one consumer that holds offset 7, and that consumer's number.
 fn holding() -> (State, u64) {
     let mut state = State::default();
     state.attach(NodeId(1), 1, None);
@@ -15,7 +15,7 @@ fn holding() -> (State, u64) {
     (state, number)
 }
 
-/// A report of this attachment that lists no consumer.
+/// Returns a sync report for `attachment` that lists no consumers.
 fn report(attachment: u64) -> SyncReport {
     SyncReport { number: 0, attachment, consumers: Vec::new(), finished: Vec::new() }
 }
