@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use command::{
     AckSetRefusal, Backoff, Command, Config, CursorId, DeadLetter, Fact, Ranges, Reason, Reply, Settlement, Verdict,
 };
-pub use dispatch::{ConsumerId, Delivery, Dispatch};
+pub use dispatch::{ConsumerId, Dispatch, Dispatched};
 pub use outbox::{Dead, Inbox, Sending, Taking};
 pub use rows::{Key, Row, State, Value};
 pub use set::{Chunk, OffsetSet};

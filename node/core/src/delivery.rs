@@ -22,7 +22,7 @@
 //!   partition can have named cursors. A cursor's *generation* distinguishes it from earlier cursors of the same name.
 //! - *Reader*: a consumer that acknowledges nothing and only has a position, such as the watcher of a NATS bucket.
 //! - *Rules*: the settings of a cursor, a queue or a stream.
-//! - *Take*: a request for new messages of a named cursor.
+//! - *Take*: a request for the next messages of a named cursor.
 //! - *Pending*: delivered and not yet acknowledged. A consumer *settles* a message by acknowledging or rejecting it.
 //! - *Lease*: the time for which a consumer may hold a pending message. Afterward, the message is *due* for redelivery,
 //!   or *exhausted* if it has reached the delivery limit.

@@ -20,7 +20,7 @@ pub struct ConsumerId(pub u64);
 
 /// A message on its way to a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Delivery {
+pub struct Dispatched {
     pub consumer: ConsumerId,
     pub offset: i64,
     /// How often the message failed before.
@@ -106,7 +106,7 @@ impl Dispatch {
     }
 
     /// Delivers up to `count_max` messages to consumers with credit, who must settle them by `deadline`.
-    pub fn deliver(&mut self, cursor: &AckSet, now: i64, deadline: i64, count_max: usize) -> Vec<Delivery> {
+    pub fn deliver(&mut self, cursor: &AckSet, now: i64, deadline: i64, count_max: usize) -> Vec<Dispatched> {
         let mut deliveries = Vec::new();
         while deliveries.len() < count_max {
             let Some(consumer) = self.next_consumer() else { break };
@@ -118,7 +118,7 @@ impl Dispatch {
     }
 
     /// The next message for this consumer, whatever its credit and its turn, until `deadline`.
-    pub fn deliver_to(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Delivery> {
+    pub fn deliver_to(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Dispatched> {
         // This consumer was not waiting when the unoffered messages came: it gets none of them that has expired.
         let unoffered = self.unoffered.take();
         let delivery = self.deliver_next(consumer, cursor, now, deadline);
@@ -130,10 +130,10 @@ impl Dispatch {
         delivery
     }
 
-    fn deliver_next(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Delivery> {
+    fn deliver_next(&mut self, consumer: ConsumerId, cursor: &AckSet, now: i64, deadline: i64) -> Option<Dispatched> {
         let offset = if self.keys.is_some() { self.next_free(cursor, now) } else { self.next_ready(cursor, now) }?;
         self.claim(consumer, offset, deadline);
-        Some(Delivery { consumer, offset, failures: cursor.exception(offset).failures })
+        Some(Dispatched { consumer, offset, failures: cursor.exception(offset).failures })
     }
 
     fn next_ready(&mut self, cursor: &AckSet, now: i64) -> Option<i64> {

@@ -39,7 +39,7 @@ pub struct Read {
 
 /// The messages of a key that has several in a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HotLine {
+pub struct KeyBacklog {
     /// The offset of the last message, whose record gives the key's name.
     pub last: i64,
     pub messages: usize,
@@ -214,12 +214,12 @@ impl Window {
 
     /// The keys with the most messages, the hottest first. A key with a thousandth of the window or less is not hot.
     /// Looks at every place.
-    pub fn hot_lines(&self) -> Vec<HotLine> {
+    pub fn hot_backlogs(&self) -> Vec<KeyBacklog> {
         let cold_max = (self.size() / 1_000).max(1);
         let places: Vec<&Place> = self.lines.iter().collect();
         let lines = places.chunk_by(|a, b| a.key == b.key).filter(|line| line.len() > cold_max);
-        let mut hot: Vec<HotLine> =
-            lines.map(|line| HotLine { last: line[line.len() - 1].offset, messages: line.len() }).collect();
+        let mut hot: Vec<KeyBacklog> =
+            lines.map(|line| KeyBacklog { last: line[line.len() - 1].offset, messages: line.len() }).collect();
         hot.sort_unstable_by_key(|line| (Reverse(line.messages), line.last));
         hot.truncate(HOT_KEYS_MAX);
         hot

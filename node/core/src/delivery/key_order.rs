@@ -18,7 +18,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use bytes::Bytes;
 use model::controller::topology::Queue;
-use model::cursor::ackset::keys::{HotLine, Read, Wanted};
+use model::cursor::ackset::keys::{KeyBacklog, Read, Wanted};
 use model::stream::{CursorRef, OrderedBy};
 use wire::kafka::batch::Record;
 
@@ -59,12 +59,12 @@ impl ServedLog {
 
     /// Reads the text of each hot key from the log for operators, because a window stores only hashes. Omits a key
     /// whose record cannot be read.
-    pub(crate) async fn hot_keys(&self, by: &OrderedBy, lines: &[HotLine]) -> Vec<HotKey> {
+    pub(crate) async fn hot_keys(&self, by: &OrderedBy, backlogs: &[KeyBacklog]) -> Vec<HotKey> {
         let mut keys = Vec::new();
-        for line in lines {
-            let Ok(fetched) = self.entries(&[line.last], PAGE_BYTES).await else { continue };
+        for backlog in backlogs {
+            let Ok(fetched) = self.entries(&[backlog.last], PAGE_BYTES).await else { continue };
             if let Some(key) = fetched.entries.into_iter().find_map(|entry| key_of(entry.record, by, &self.queue)) {
-                keys.push(HotKey { key: view::brief_text(&key), messages: line.messages as u64 });
+                keys.push(HotKey { key: view::brief_text(&key), messages: backlog.messages as u64 });
             }
         }
         keys

@@ -1,6 +1,6 @@
 //! The proposer: one loop per log that proposes the commands for the log's stream and named cursors.
 //!
-//! A *take* is a request for new messages of a named cursor. The leader must *plan* a take, that is, choose its
+//! A *take* is a request for the next messages of a named cursor. The leader must *plan* a take, that is, choose its
 //! messages, before proposing it, and two plans must not choose the same message. Invariant: the proposer has one Raft
 //! entry in flight at a time, so each plan sees the effects of all earlier entries.
 //!

@@ -4,7 +4,7 @@
 //!
 //! # Terms
 //!
-//! - A *take* is a request for new messages. The *gateway* is the node that the client is connected to.
+//! - A *take* is a request for the next messages. The *gateway* is the node that the client is connected to.
 //! - A *waiter* represents one waiting client request in the cursor's *wait queue*, in the memory of the log's leader.
 //! - An *allotment* is the number of messages that the queue reserves for a waiter. It names no particular messages.
 //! - A *wake-up* tells a waiter to send another take.

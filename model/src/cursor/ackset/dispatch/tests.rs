@@ -117,7 +117,7 @@ fn a_message_goes_back_to_its_place_once_that_is_committed() {
     commit(&mut dispatch, &mut cursor, 0, 0, AGAIN);
     assert!(dispatch.settle(ONE, 2));
     let again = dispatch.deliver(&cursor, 0, 100, 1);
-    assert_eq!(again, [Delivery { consumer: ONE, offset: 0, failures: 1 }]);
+    assert_eq!(again, [Dispatched { consumer: ONE, offset: 0, failures: 1 }]);
     commit(&mut dispatch, &mut cursor, 0, 2, Verdict::Accept);
     dispatch.set_credit(ONE, 9);
     assert_eq!(deliver(&mut dispatch, &cursor, 0), [(1, 3)]);

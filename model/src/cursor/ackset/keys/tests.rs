@@ -82,7 +82,7 @@ fn a_hot_key_fills_the_window_and_is_named() {
     let mut window = roomy();
     assert_eq!(plain.fill(&mut window), [0]);
     assert!(window.size() == KEY_WINDOW_MAX && window.is_full(plain.end()));
-    assert_eq!(window.hot_lines(), [HotLine { last: KEY_WINDOW_MAX as i64 - 1, messages: KEY_WINDOW_MAX }]);
+    assert_eq!(window.hot_backlogs(), [KeyBacklog { last: KEY_WINDOW_MAX as i64 - 1, messages: KEY_WINDOW_MAX }]);
 
     let floor = KEY_READ_MAX as i64;
     (0..floor).for_each(|offset| plain.set(offset, Status::Over));
@@ -97,7 +97,7 @@ fn each_of_several_hot_keys_is_named() {
     let mut window = Window::default();
     assert_eq!(plain.fill(&mut window), [0, 1, 2, 3]);
     assert!(window.is_full(plain.end()));
-    assert_eq!(window.hot_lines(), [61, 62, 63].map(|last| HotLine { last, messages: 21 }));
+    assert_eq!(window.hot_backlogs(), [61, 62, 63].map(|last| KeyBacklog { last, messages: 21 }));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn no_key_is_hot_among_many_with_a_few_messages() {
     let plain = Plain::of((0..4_000).map(|offset| offset / 2));
     let mut window = roomy();
     plain.fill(&mut window);
-    assert!(window.hot_lines().is_empty());
+    assert!(window.hot_backlogs().is_empty());
 }
 
 #[test]

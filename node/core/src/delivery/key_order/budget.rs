@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use model::cursor::ackset::keys::{HotLine, Window};
+use model::cursor::ackset::keys::{KeyBacklog, Window};
 use model::limits::{KEY_EXEMPT_MAX, KEY_WINDOWS_MAX};
 use model::stream::CursorRef;
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The hot keys of each full window of a log, by named cursor. The map key `None` stands for the queue's own window.
-pub(crate) type FullWindows = Arc<Mutex<BTreeMap<Option<CursorRef>, Vec<HotLine>>>>;
+pub(crate) type FullWindows = Arc<Mutex<BTreeMap<Option<CursorRef>, Vec<KeyBacklog>>>>;
 
 /// Counts the messages in all key-ordering windows of a node.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl KeyBudget {
             exempt: Reservation { all: self.exempt.clone(), own: 0, max: KEY_EXEMPT_MAX },
             cursor,
             full_windows,
-            hot_lines: Vec::new(),
+            hot_backlogs: Vec::new(),
             counted_at: None,
         }
     }
@@ -46,7 +46,7 @@ pub(crate) struct WindowBudget {
     exempt: Reservation,
     cursor: Option<CursorRef>,
     full_windows: FullWindows,
-    hot_lines: Vec<HotLine>,
+    hot_backlogs: Vec<KeyBacklog>,
     counted_at: Option<Instant>,
 }
 
@@ -70,10 +70,10 @@ impl WindowBudget {
             return;
         }
         if self.counted_at.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
-            self.hot_lines = window.hot_lines();
+            self.hot_backlogs = window.hot_backlogs();
             self.counted_at = Some(Instant::now());
         }
-        self.full_windows.lock().insert(self.cursor, self.hot_lines.clone());
+        self.full_windows.lock().insert(self.cursor, self.hot_backlogs.clone());
     }
 }
 

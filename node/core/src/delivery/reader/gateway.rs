@@ -57,7 +57,8 @@ struct UseGuard {
 #[must_use]
 pub struct ReaderPull {
     used: UseGuard,
-    /// Identifies this pull, so that the leader can tell which pull a progress note completes.
+    /// Identifies this pull, so that the leader knows when the pull is complete: the gateway includes the token when it
+    /// reports which messages it has sent to the client.
     token: u64,
     /// If the page exhausts the reader's backlog, the delivery sequence of its last message, or 0 for an empty page.
     drained_at: Option<u64>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::GroupId;
 use model::controller::Image;
 use model::controller::topology::{LogKind, Queue};
-use model::cursor::ackset::keys::HotLine;
+use model::cursor::ackset::keys::KeyBacklog;
 use model::limits::{CURSOR_BYTES_PUBLISHED, QUEUE_HELD_MAX, STRINGS_PERCENT_WARNED};
 use model::stream::{Cursor, OrderedBy};
 
@@ -27,11 +27,12 @@ const REPORTED_MAX: usize = 32;
 /// configured correctly, because that topic may be full or leaderless. A cursor is full at about 35,000 dead letters.
 const LETTERS_WARNED: u64 = 10_000;
 
-/// A reached limit, with the data needed to read from the log which message keys are responsible.
+/// A limit that a queue or named cursor has reached. If that limit is the look-ahead window of order by key,
+/// `ordered_by` and `backlogs` locate the keys that fill the window.
 struct Reached {
     report: ReachedBound,
     ordered_by: Option<OrderedBy>,
-    lines: Vec<HotLine>,
+    backlogs: Vec<KeyBacklog>,
 }
 
 impl DeliveryReports {
@@ -51,12 +52,12 @@ impl DeliveryReports {
         let image = self.context.image();
         let mut reports = Vec::new();
         for components in self.led_logs() {
-            for Reached { mut report, ordered_by, lines } in reached(&components, &image) {
+            for Reached { mut report, ordered_by, backlogs } in reached(&components, &image) {
                 if reports.len() == REPORTED_MAX {
                     return reports;
                 }
                 if let Some(by) = ordered_by {
-                    report.keys = components.log.hot_keys(&by, &lines).await;
+                    report.keys = components.log.hot_keys(&by, &backlogs).await;
                 }
                 reports.push(report);
             }
@@ -74,7 +75,7 @@ impl DeliveryReports {
     pub(crate) async fn hot_key_here(&self, queue: GroupId) -> Result<Option<HotKey>, RemoteError> {
         let components = self.registry.get(queue).ok_or(RemoteError::NotLeader)?;
         let Some(by) = components.log.queue.spec.ordered_by() else { return Ok(None) };
-        let hottest = components.log.full_windows.lock().get(&None).and_then(|lines| lines.first().copied());
+        let hottest = components.log.full_windows.lock().get(&None).and_then(|backlogs| backlogs.first().copied());
         Ok(components.log.hot_keys(&by, hottest.as_slice()).await.pop())
     }
 
@@ -103,11 +104,11 @@ fn reached(components: &LogComponents, image: &Image) -> Vec<Reached> {
         if is_strings && machine.stream().fill_percent() >= STRINGS_PERCENT_WARNED {
             all.push(at_bound(log, CursorBound::Strings, None));
         }
-        for (which, lines) in full_windows {
+        for (which, backlogs) in full_windows {
             let cursor = which.and_then(|which| machine.stream().cursor_at(which));
             // Skip the window of a deleted named cursor. The queue's own window has no `which`.
             if cursor.is_some() == which.is_some() {
-                all.push(Reached { lines, ..at_bound(log, CursorBound::LookAhead, cursor) });
+                all.push(Reached { backlogs, ..at_bound(log, CursorBound::LookAhead, cursor) });
             }
         }
         for (which, pending) in full_cursors {
@@ -152,5 +153,5 @@ fn at_bound(log: &ServedLog, bound: CursorBound, cursor: Option<&Cursor>) -> Rea
         Some(cursor) => cursor.rules().ordered_by.clone(),
         None => log.queue.spec.ordered_by(),
     };
-    Reached { report, ordered_by, lines: Vec::new() }
+    Reached { report, ordered_by, backlogs: Vec::new() }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
 use model::controller::topology::Arguments;
-use model::cursor::ackset::{AckSet, ConsumerId, Delivery, Dispatch, OffsetSet, Verdict};
+use model::cursor::ackset::{AckSet, ConsumerId, Dispatch, Dispatched, OffsetSet, Verdict};
 use model::planted::{self, Bug};
 
 use self::eligibility::Eligibility;
@@ -255,10 +255,10 @@ impl Deliveries {
         let hands_over = self.hands_over();
         for level in levels.into_iter().rev() {
             for (id, consumer) in &self.consumers {
-                let turn = consumer.priority == level && !hands_over && self.eligibility.serves(*id);
+                let is_served = consumer.priority == level && !hands_over && self.eligibility.serves(*id);
                 let more = consumer.pace.map_or(usize::MAX, |pace| pace.room(now.steady));
                 let credit = consumer.credit.min(self.dispatch.count_of(*id).saturating_add(more));
-                self.dispatch.set_credit(*id, if turn && !consumer.gets { credit } else { 0 });
+                self.dispatch.set_credit(*id, if is_served && !consumer.gets { credit } else { 0 });
             }
             room -= self.deliver_alike(cursor, now, deadline, room);
         }
@@ -291,8 +291,8 @@ impl Deliveries {
 
     /// Records a delivery in the statistics and the queue's rate limit, and decides its redelivered flag. `number`
     /// identifies the consumer at its gateway.
-    fn outgoing(&mut self, delivery: &Delivery, number: u64, now: Now) -> Outgoing {
-        let Delivery { offset, failures, .. } = *delivery;
+    fn outgoing(&mut self, delivery: &Dispatched, number: u64, now: Now) -> Outgoing {
+        let Dispatched { offset, failures, .. } = *delivery;
         let again = self.seen.insert(offset, offset + 1) == 0;
         let redelivered = again || failures > 0 || offset < self.old_below.max(self.settled_below);
         let forgets = planted::is(Bug::FailuresForgotten) && offset < self.old_below;
