@@ -122,6 +122,39 @@ async fn a_dead_letter_is_routed_by_its_blind_copies_which_nobody_sees() {
 }
 
 #[tokio::test]
+async fn large_messages_that_are_rejected_out_of_order_reach_the_dead_letter_queue() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    let limited = [("x-max-length", Value::I32(1)), ("x-overflow", Value::text("reject-publish"))];
+    client.declare("failed", rules(&limited)).await;
+    client.declare("jobs", rules(&buries_in("failed"))).await;
+    client.publish_to("failed", &[0]).await;
+    has(&node, "failed", 1).await;
+
+    // The first 49 messages are larger than the 4 MiB that the leader reads at a time.
+    client.ask(1, basic::Consume { queue: short("jobs"), ..Default::default() }).await;
+    for number in 1..=50 {
+        client.publish_to("jobs", &vec![number; 100_000]).await;
+        client.delivery().await;
+    }
+
+    // The target is full, so the dead letters wait in the order of their rejection.
+    let queues = &node.rooms().queues;
+    let group = queues.queue("/", "jobs").unwrap().partition_group;
+    let count = |set: &AckSet| set.targets().map(|target| set.sendings(target).count()).sum::<usize>();
+    let waiting = || queues.delivery().reports().read_cursor(group, count);
+    client.send(1, basic::Reject { delivery_tag: 50, requeue: false }).await;
+    until("the first dead letter", async || waiting().filter(|count| *count == 1)).await;
+    client.send(1, basic::Nack { delivery_tag: 49, multiple: true, requeue: false }).await;
+    until("all dead letters", async || waiting().filter(|count| *count == 50)).await;
+
+    client.ask(1, basic::Consume { queue: short("failed"), no_ack: true, ..Default::default() }).await;
+    for number in [0, 50].into_iter().chain(1..50) {
+        assert_eq!(client.delivery().await.2.body[0], number);
+    }
+}
+
+#[tokio::test]
 async fn dead_letters_wait_for_room_in_their_target_and_keep_their_queue_from_expiring() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;

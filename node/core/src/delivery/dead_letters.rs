@@ -177,8 +177,15 @@ async fn letters(
     sendings: &[Sending],
 ) -> Option<(Vec<DeadLetter>, Vec<Bytes>)> {
     let mut offsets: Vec<i64> = sendings.iter().map(|sending| sending.offset).collect();
+    let first = *offsets.first()?;
     offsets.sort_unstable();
-    let found = log.context.records().records_among(outbox.visible(), &log.local, &offsets, ROUND_BYTES).await.ok()?;
+    let records = log.context.records();
+    let mut found = records.records_among(outbox.visible(), &log.local, &offsets, ROUND_BYTES).await.ok()?;
+    if first >= found.upto {
+        // Messages that failed later but lie earlier in the log have used up the read, and would do so in every round.
+        offsets.retain(|offset| *offset >= first);
+        found = records.records_among(outbox.visible(), &log.local, &offsets, ROUND_BYTES).await.ok()?;
+    }
 
     let source = CursorId { group: log.local.group(), queue: outbox.number() };
     let mut letters = Vec::new();
@@ -191,6 +198,5 @@ async fn letters(
         letters.push(DeadLetter { source, number: sending.number, lowest: sending.lowest, options });
         batches.push(batch);
     }
-    let is_later = sendings.first().is_some_and(|first| first.offset >= found.upto);
-    (!is_later).then_some((letters, batches))
+    (first < found.upto).then_some((letters, batches))
 }
