@@ -319,7 +319,7 @@ run({
       "queues?sort=nothing": "emails",
       "configure-cluster?config=colour&step=plan": "colour",
       "set-policy?name=p&pattern=(&step=plan": "not a valid regular expression",
-      "publish?key=emails&properties.priority=300&step=plan": "Property priority",
+      "publish?key=emails&properties.priority=300&step=plan": "Invalid value .* for message property priority",
       "drain?node=9": "There is no node",
     };
     for (const [path, text] of Object.entries(words)) {

@@ -33,7 +33,10 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
     }
     for page in ["/nowhere", "/metrics/../secret"] {
         let answer = get(admin, page).await;
-        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("there are /jsz /livez /metrics"), "{answer}");
+        assert!(
+            answer.starts_with("HTTP/1.1 404") && answer.contains("the available paths are /jsz /livez /metrics"),
+            "{answer}"
+        );
     }
     model::invariants::count(model::invariants::InvariantId::OffsetsDense);
     let metrics = get(admin, "/metrics").await;

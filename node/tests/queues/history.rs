@@ -110,7 +110,7 @@ async fn the_alarm_names_the_setting_and_the_largest_topic_while_history_stays()
     let warnings =
         until("the alarm", || async { node.rooms().monitor.health().await.first().map(|one| one.advice()) }).await;
     assert!(
-        warnings.contains("topics are jobs (") && warnings.contains(&format!("{RECLAIM_HISTORY}=true")),
+        warnings.contains("topics on the node are jobs (") && warnings.contains(&format!("{RECLAIM_HISTORY}=true")),
         "{warnings}"
     );
 

@@ -167,7 +167,7 @@ def listing() -> int:
 def differences() -> int:
     ann, key = CLIENTS[0], unique("large")
     refused("key must be at most 1024 bytes", ann.set, "k" * 1_025, "a")
-    refused("its value 524288", ann.set, key, "x" * (512 * 1024 + 1))
+    refused("its value at most 524288", ann.set, key, "x" * (512 * 1024 + 1))
     ann.set(key, "x" * 512 * 1024, ex=60)
     expect("the largest value", len(CLIENTS[1].getdel(key)), 512 * 1024)
 

@@ -538,7 +538,7 @@ mod tests {
             (Verb::XRead, "STREAMS a b 0", "Unbalanced 'xread'"),
             (Verb::XRead, "STREAMS a >", "only when calling XREADGROUP"),
             (Verb::XReadGroup, "COUNT 1 NOACK STREAMS a >", "Missing GROUP"),
-            (Verb::XReadGroup, "GROUP g c STREAMS a $", "takes >"),
+            (Verb::XReadGroup, "GROUP g c STREAMS a $", "use > for new entries"),
             (Verb::XRead, "CLAIM 1 STREAMS a 0", "only supported by XREADGROUP"),
             (Verb::XReadGroup, "GROUP g c CLAIM STREAMS a >", "min-idle-time is not an integer"),
             (Verb::XReadGroup, "GROUP g c CLAIM -1 STREAMS a >", "must be a positive integer"),

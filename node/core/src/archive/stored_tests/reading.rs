@@ -193,7 +193,7 @@ async fn a_reader_is_told_which_clusters_there_are() {
     assert_eq!(place.archive.find(Some("../ä")).await.unwrap().points().count(), 1);
     for cluster_id in [None, Some("unknown"), Some("")] {
         let error = place.archive.find(cluster_id).await.err().unwrap();
-        let words = ["--cluster: ../ä (last point ", "Z), cluster (last point "];
+        let words = ["--cluster: ../ä (last recovery point ", "Z), cluster (last recovery point "];
         assert!(words.iter().all(|words| error.to_string().contains(words)), "{error}");
     }
 }
