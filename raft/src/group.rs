@@ -347,7 +347,8 @@ impl Group {
         let mark = status::mark(&self.inner.raft);
         // openraft's metrics do not show a panic.
         let stopped = mark.stopped || self.inner.status.borrow().stopped.is_some();
-        Mark { asleep, stopped, ..mark }
+        let catch_up_goal = self.inner.published.catch_up_goal(mark.term);
+        Mark { asleep, stopped, catch_up_goal, ..mark }
     }
 
     /// This replica's log status and, on a leader, the progress of the other members.

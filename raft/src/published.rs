@@ -21,7 +21,7 @@ use crate::machine::Machine;
 use crate::settings::SNAPSHOT_BYTES;
 use crate::snapshot::checkpoint::Checkpoints;
 use crate::tasks::Tasks;
-use crate::types::{LogId, StoredMembership};
+use crate::types::{LogId, Position, StoredMembership};
 use crate::unknown::Unknown;
 use crate::wire::LogDigest;
 use crate::{Kind, quarantine};
@@ -98,6 +98,8 @@ pub(crate) struct Published {
     pub(crate) applying: Arc<tokio::sync::Mutex<()>>,
     index: watch::Sender<u64>,
     digests: Mutex<Digests>,
+    /// The first committed entry of its own term that the latest leader has reported.
+    catch_up_goal: Mutex<Option<Position>>,
     /// Describes the entry that stopped the replica, if this build does not understand one.
     unknown: OnceLock<String>,
     bytes_since_snapshot: AtomicU64,
@@ -149,6 +151,7 @@ impl Published {
             applying: Arc::default(),
             index,
             digests,
+            catch_up_goal: Mutex::default(),
             unknown: OnceLock::new(),
             bytes_since_snapshot: AtomicU64::new(0),
             purge_requested: AtomicU64::new(0),
@@ -282,6 +285,20 @@ impl Published {
         let mut digests = self.digests();
         digests.leader = digests.leader.or(leader);
         digests.check()
+    }
+
+    /// Takes note of a commit index from the leader of `term`. A new leader's commit index may be too low until the
+    /// leader has committed an entry of its own term.
+    pub(crate) fn note_leader_commit(&self, term: u64, committed: Position) {
+        let mut goal = self.catch_up_goal.lock();
+        if committed.term == term && goal.is_none_or(|goal| goal.term < term) {
+            *goal = Some(committed);
+        }
+    }
+
+    /// See [`crate::Mark::catch_up_goal`].
+    pub(crate) fn catch_up_goal(&self, term: u64) -> Option<u64> {
+        self.catch_up_goal.lock().filter(|goal| goal.term == term).map(|goal| goal.index)
     }
 
     /// Records why this replica is quarantined. Returns false, and keeps the first reason, if it already was.

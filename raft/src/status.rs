@@ -93,6 +93,9 @@ pub struct Mark {
     pub committed: Option<u64>,
     /// Last entry applied to the machine.
     pub applied: Option<u64>,
+    /// On a follower: the first commit index that the current leader has reported since this replica was opened. It
+    /// covers all entries that were committed before, whereas `committed` never exceeds the replica's own log.
+    pub catch_up_goal: Option<u64>,
     /// Entry that holds the members in force, committed or not.
     pub members: Option<u64>,
     pub stopped: bool,
@@ -112,6 +115,7 @@ pub(crate) fn mark(raft: &Raft) -> Mark {
         members: metrics.membership_config.log_id().as_ref().map(|id| id.index),
         stopped: metrics.running_state.is_err(),
         asleep: None,
+        catch_up_goal: None,
     }
 }
 

@@ -44,6 +44,7 @@ impl RaftGroups {
         if let Err(refusal) = self.wake_on_request(&open, request.from, &request.call) {
             return refuse(refusal);
         }
+        note_leader_commit(&open, &request.call);
         let raft = open.raft().clone();
         match request.call {
             Call::Append(head) => match head.into_raft(frame.joined()) {
@@ -99,6 +100,17 @@ impl RaftGroups {
         let status = group.status_now();
         let Some(leader) = status.leader.filter(|leader| *leader != candidate) else { return false };
         status.is_leader || (view.boot(leader, true).is_some() && view.leads(leader, group.id()) == Some(status.term))
+    }
+}
+
+fn note_leader_commit(group: &Group, call: &Call) {
+    match call {
+        Call::Append(head) if let Some(committed) = head.committed => {
+            group.published().note_leader_commit(head.leader.term, committed);
+        }
+        // An idle leader may offer sleep to a restarted follower without sending a heartbeat first.
+        Call::Sleep(agreement) => group.published().note_leader_commit(agreement.term, agreement.last),
+        _ => {}
     }
 }
 

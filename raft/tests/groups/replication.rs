@@ -455,3 +455,25 @@ async fn a_leader_with_an_old_volume_does_not_serve() {
     assert!(taken.is_err(), "{taken:?}");
     assert_ne!(cluster.leader().await, old);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_follower_gets_a_fixed_goal_that_covers_its_backlog() {
+    let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let leader_node = cluster.leader().await;
+    let leader = cluster.group(leader_node);
+    let node = leader_node % 3 + 1;
+    cluster.converge().await;
+    cluster.crash(node, 0).await;
+    let missed = write(&leader, "missed").await.unwrap().index;
+
+    cluster.cut(leader_node, node);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let follower = cluster.restart(node).await;
+    assert_eq!(follower.mark().catch_up_goal, None);
+
+    cluster.heal();
+    cluster.converge().await;
+    write(&leader, "later").await.unwrap();
+    cluster.converge().await;
+    assert_eq!(follower.mark().catch_up_goal, Some(missed));
+}

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
-use model::controller::{Duty, Image};
+use model::controller::topology::TopologyChange;
+use model::controller::{Command, Duty, Image, Placing};
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId, PartitionIndex};
 
 use super::Cluster;
+use super::backlog::{self, CutLinks, Measurement};
+use crate::router::Router;
 use crate::rpc::requests::Sizes;
 
 /// Kafka's name for the controller's log, used in the list of partitions at risk.
@@ -18,12 +22,47 @@ pub(super) fn is_exclusive(image: &Image, topic: &str) -> bool {
     queue.is_some_and(|queue| queue.spec.exclusive.is_some())
 }
 
+/// Makes a command that creates partitions treat failed nodes as dead, provided that a majority of the nodes remains.
+/// Other commands are unchanged, because a node that counts as dead can be removed or replaced.
+pub(super) fn avoid_failed_nodes(mut command: Command, image: &Image, router: &Router) -> Command {
+    if let Command::Place { terms, what } = &mut command
+        && chooses_nodes(what)
+    {
+        let mut avoided = terms.dead.clone();
+        avoided.extend(image.nodes.keys().copied().filter(|node| router.verdicts().of(*node).has_failed()));
+        let remains = |node: &NodeId| !avoided.contains(node) && image.duty(*node) != Some(Duty::Leaving);
+        if image.nodes.keys().copied().filter(remains).count() > image.nodes.len() / 2 {
+            terms.dead = avoided;
+        }
+    }
+    command
+}
+
+fn chooses_nodes(what: &Placing) -> bool {
+    match what {
+        Placing::CreateTopics(_) | Placing::CreatePartitions(_) => true,
+        // An exclusive queue can only be on the node of its connection.
+        Placing::Topology(command) => {
+            !matches!(&command.change, TopologyChange::DeclareQueue(queue) if queue.spec.exclusive.is_some())
+        }
+        Placing::AlterReplicas(_) | Placing::ReplaceStore(_) | Placing::RemoveNode(_) => false,
+    }
+}
+
+fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
+    match image.any_topic(&piece.topic) {
+        Some(topic) => Some(topic.partition(piece.index)?.group),
+        None => (piece.topic == CONTROLLER).then_some(GroupId::CONTROLLER),
+    }
+}
+
 impl Cluster {
-    /// The current state of the cluster, for the planner.
+    /// The current state of the cluster, for the planner. A node that has failed counts as down.
     pub async fn fleet(&self) -> Fleet {
         let image = self.image();
         let sizes = self.sizes().await;
-        let alive: BTreeSet<NodeId> = image.nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
+        let works = |node: &NodeId| self.is_alive(*node) && !self.router.verdicts().of(*node).has_failed();
+        let alive: BTreeSet<NodeId> = image.nodes.keys().copied().filter(works).collect();
         let carrier = |node: &model::controller::Node| {
             let duty = image.duty(node.id);
             let rack = node.rack.clone();
@@ -113,18 +152,45 @@ impl Cluster {
     }
 
     /// The partitions that would have no majority any more if `node` stopped now, the controller's among them. A node
-    /// that stops, is not ready or does not answer counts as absent.
+    /// that stops, has failed, is not ready or does not answer counts as absent, and so does a replica with a backlog.
     pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
         let (mut fleet, controller, nodes) =
             tokio::join!(self.lasting_fleet(), self.controller_piece(), self.nodes_with_state());
         fleet.pieces.extend(controller);
 
-        let ready = nodes.iter().filter(|node| node.state.as_ref().is_some_and(|state| state.not_ready.is_none()));
-        let ready: BTreeSet<NodeId> = ready.map(|node| node.id).collect();
-        for piece in &mut fleet.pieces {
-            piece.well.retain(|node| ready.contains(node));
+        let mut remaining = BTreeSet::new();
+        let mut cuts = CutLinks::new();
+        for other in nodes {
+            let is_ready = other.state.is_some_and(|state| state.not_ready.is_none());
+            if other.id != node && is_ready && !self.router.verdicts().of(other.id).has_failed() {
+                remaining.insert(other.id);
+            }
+            cuts.insert(other.id, other.cut_from);
         }
-        balance::quorum_lost(&fleet, node)
+
+        // A failed node may still be a leader, but cannot be relied on to report its followers' progress.
+        let verdict = self.router.verdicts().of(node);
+        let checks_backlogs = !verdict.has_failed() && !planted::is(Bug::BacklogIgnored);
+        let image = self.image();
+        let mut measurements = Vec::new();
+        fleet.pieces.retain(|piece| piece.replicas.contains(&node));
+        for piece in &mut fleet.pieces {
+            piece.well = backlog::connected(&(&piece.well & &remaining), &cuts);
+            // A group sleeps only while all its live replicas hold the whole log.
+            if checks_backlogs
+                && backlog::has_majority(piece)
+                && let Some(group) = group_of(&image, piece)
+                && self.router.raft(group).is_none_or(|raft| !raft.is_asleep())
+            {
+                measurements.push(Measurement::new(group, piece));
+            }
+        }
+        backlog::measure(measurements, &cuts, |group| self.quorum(group)).await;
+
+        // No replicated log works through a node that is out of service, so waiting would protect nothing.
+        let mut risks = balance::quorum_lost(&fleet, node);
+        risks.retain(|risk| risk.is_unavoidable || !verdict.is_out_of_service);
+        risks
     }
 
     /// The fleet without exclusive queues, which belong on the node of their connection and end with it.

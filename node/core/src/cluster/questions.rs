@@ -4,14 +4,18 @@ use std::time::Duration;
 use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::Instant;
 
-use super::Cluster;
+use super::{Cluster, backlog};
 use crate::peer::refusal::RemoteError;
 use crate::rpc::questions::{Member, Quorum};
 use crate::rpc::requests::{AwaitImage, Request};
 
 impl Cluster {
     pub(crate) async fn hand_over_here(&self, group: GroupId, to: NodeId) -> Result<(), RemoteError> {
-        self.raft(group)?.transfer_leader(to).await.map_err(RemoteError::failed)
+        let raft = self.raft(group)?;
+        if backlog::delays_transfer(&raft, to).await {
+            return Err(RemoteError::failed(format!("the replica on node {to} is still catching up")));
+        }
+        raft.transfer_leader(to).await.map_err(RemoteError::failed)
     }
 
     pub(crate) fn quorum_here(&self, group: GroupId) -> Result<Quorum, RemoteError> {

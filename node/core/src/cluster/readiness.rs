@@ -1,5 +1,6 @@
-//! Whether this node can serve, as `/readyz` says it: it is a member, reaches a majority, and has no broken replica.
-//! Replicas have to catch up once, after the start. An election or a backlog later on is a moment, and not a state.
+//! Whether this node can serve, as `/readyz` reports it: the node is a member, reaches a majority, is not out of
+//! service, and has no broken replica. After a start, each replica must also reach a commit index that its leader had
+//! after that start. Later elections and backlogs leave the node ready.
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -16,6 +17,10 @@ const RECOVERY: &str =
     "the replica is rebuilt automatically when all other replicas are in sync, so keep their nodes running";
 /// How long the controller may be without a leader while its majority is there.
 const ELECTION: Duration = Duration::from_secs(3);
+/// How long a starting node waits for a group's leader before it skips the groups that have none.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const NO_LEADER: &str = "no leader";
+const CATCHING_UP: &str = "catching up";
 /// The value of [`Progress::next`] once all replicas have caught up.
 const CAUGHT_UP: u32 = u32::MAX;
 
@@ -24,6 +29,8 @@ const CAUGHT_UP: u32 = u32::MAX;
 pub(super) struct Progress {
     /// The first Raft group that has not caught up since the start.
     next: AtomicU32,
+    /// Since when that group has had no leader.
+    leaderless_since: Mutex<Option<Instant>>,
     /// When the controller last had a leader.
     led: Mutex<Option<Instant>>,
 }
@@ -35,6 +42,13 @@ impl Cluster {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
             _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
             Membership::Member if let Some(lack) = self.access().lack() => Some(lack.to_owned()),
+            Membership::Member if let Some(fault) = self.router.verdicts().own().outage() => {
+                let outage = format!("this node is out of service: {fault}");
+                match self.missing_majority() {
+                    Some(missing) => Some(format!("{}; {outage}", no_majority(&missing))),
+                    None => Some(outage),
+                }
+            }
             Membership::Member => self.controller_fault().or_else(|| self.broken_replica()).or_else(|| self.starting()),
             Membership::Seeking(reason) | Membership::Refused(reason) => match self.access().lack() {
                 Some(lack) => Some(format!("{reason}; {lack}")),
@@ -119,13 +133,41 @@ impl Cluster {
             return None;
         }
 
-        let lagging = self.first_lagging(GroupId(from));
-        next.fetch_max(lagging.as_ref().map_or(CAUGHT_UP, |(group, _)| group.0), Ordering::Relaxed);
+        let mut leaderless_since = self.0.progress.leaderless_since.lock();
+        let skips_leaderless = leaderless_since.is_some_and(|since| since.elapsed() >= LEADER_TIMEOUT);
+        let mut awaits_leader = false;
+        let lagging = self.find_lagging(GroupId(from), |group, raft| {
+            if planted::is(Bug::BacklogIgnored) {
+                return current_lag(self, group, raft);
+            }
+            let lag = startup_lag(self, group, raft).filter(|lag| *lag != NO_LEADER || !skips_leaderless);
+            awaits_leader = lag == Some(NO_LEADER);
+            lag
+        });
+
+        let reached = lagging.as_ref().map_or(CAUGHT_UP, |(group, _)| group.0);
+        let since = leaderless_since.filter(|_| reached <= from).unwrap_or_else(Instant::now);
+        *leaderless_since = awaits_leader.then_some(since);
+        next.fetch_max(reached, Ordering::Relaxed);
         lagging.map(|(_, why)| why)
     }
 
     /// The first replica of this node from group `from` on that has not caught up at this moment, and why.
     pub fn first_lagging(&self, from: GroupId) -> Option<(GroupId, String)> {
+        self.find_lagging(from, |group, raft| current_lag(self, group, raft))
+    }
+
+    /// The first replica that is not running, or for which `check` returns a reason. The controller is always checked.
+    fn find_lagging(
+        &self,
+        from: GroupId,
+        mut check: impl FnMut(GroupId, &raft::Group) -> Option<&'static str>,
+    ) -> Option<(GroupId, String)> {
+        let mut lag_of = |group: GroupId| match self.router.raft(group) {
+            None => Some("not running yet"),
+            Some(raft) if raft.mark().stopped => Some("stopped"),
+            Some(raft) => check(group, &raft),
+        };
         let image = self.image();
         let me = self.node_id();
         if !image.nodes.contains_key(&me) {
@@ -135,24 +177,50 @@ impl Cluster {
         // An old image lacks replicas that this node has to wait for.
         let leader = self.controller().and_then(|node| self.router.peer(node));
         let is_old = leader.is_some_and(|leader| image.version < leader.image_version);
-        if let Some(what) = self.lag_of(GroupId::CONTROLLER).or(is_old.then_some("catching up")) {
+        if let Some(what) = lag_of(GroupId::CONTROLLER).or(is_old.then_some(CATCHING_UP)) {
             return Some((GroupId::CONTROLLER, format!("controller: {what}")));
         }
 
         image.groups_of_node_from(me, from).find_map(|(topic, index, partition)| {
-            Some((partition.group, format!("{}-{index}: {}", topic.name, self.lag_of(partition.group)?)))
+            Some((partition.group, format!("{}-{index}: {}", topic.name, lag_of(partition.group)?)))
         })
     }
+}
 
-    /// A replica whose majority is down has nothing to catch up with, and keeps no node from serving the others.
-    fn lag_of(&self, group: GroupId) -> Option<&'static str> {
-        match self.router.raft(group).map(|raft| raft.mark()) {
-            None => Some("not running yet"),
-            Some(mark) if mark.stopped => Some("stopped"),
-            Some(mark) if mark.leader.is_none() && !self.is_majority_down(group) => Some("no leader"),
-            Some(mark) if mark.applied < mark.committed => Some("catching up"),
-            Some(_) => None,
-        }
+/// Why a replica lags, judged only by what the replica itself knows to be committed.
+fn current_lag(cluster: &Cluster, group: GroupId, raft: &raft::Group) -> Option<&'static str> {
+    let mark = raft.mark();
+    if mark.leader.is_none() && !cluster.is_majority_down(group) {
+        return Some(NO_LEADER);
+    }
+    (mark.applied < mark.committed).then_some(CATCHING_UP)
+}
+
+/// Why a replica may lack entries that were committed before this node started.
+fn startup_lag(cluster: &Cluster, group: GroupId, raft: &raft::Group) -> Option<&'static str> {
+    let router = &cluster.router;
+    let mark = raft.mark();
+    let leader = router.leader(group);
+    let has_reached_goal = mark.catch_up_goal.is_some_and(|goal| mark.applied >= Some(goal)) || raft.knows_end();
+    if has_reached_goal && mark.term >= leader.term {
+        return None;
+    }
+
+    // A reassignment may copy a new replica for hours, and no majority depends on that replica meanwhile.
+    let is_new = cluster.image().placed(group).is_some_and(|partition| partition.adding.contains(&raft.replica()));
+    if is_new && mark.leader.is_some() {
+        return None;
+    }
+
+    // A replica remembers its leader across a restart, so only a current claim shows that the group has one.
+    let is_reached = |node: NodeId| router.reaches(node) && !router.cut_from(node).contains(&router.node());
+    let is_led = raft.status_now().leads() || (router.is_led_elsewhere(group) && leader.node.is_some_and(is_reached));
+    if cluster.is_majority_down(group) {
+        (mark.applied < mark.committed).then_some(CATCHING_UP)
+    } else if is_led {
+        Some(CATCHING_UP)
+    } else {
+        Some(NO_LEADER)
     }
 }
 

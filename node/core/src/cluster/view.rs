@@ -214,7 +214,7 @@ impl Cluster {
     }
 
     /// Nodes whose replica of `group` lives and is not in sync: it was not at the end of its leader's log within
-    /// `raft.replica_lag_max`.
+    /// `raft.replica_lag_max`, or it has a large backlog after an absence or an election.
     pub fn behind(&self, group: GroupId) -> BTreeSet<NodeId> {
         self.router.behind(group)
     }

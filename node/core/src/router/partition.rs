@@ -106,12 +106,13 @@ impl LocalPartition {
         Role::of(&self.status.borrow())
     }
 
-    /// Updates the set of followers that have been behind for longer than `max`.
+    /// Updates the set of followers that are out of sync. `max` is the time that they may lag.
     pub fn update_in_sync(&self, max: Duration) {
+        let is_far_behind = |replica| self.raft.is_caught_up(replica) == Ok(false);
         let mut lag = self.lag.lock();
         // Sleeping followers have confirmed that they hold the whole log, and send no answers while they sleep.
         lag.1 = match self.role().is_leader && !self.raft.is_asleep() {
-            true => lag.0.update(&self.raft.metrics(), Instant::now(), max),
+            true => lag.0.update(&self.raft.metrics(), Instant::now(), max, is_far_behind),
             false => {
                 lag.0 = Lag::default();
                 BTreeSet::new()
