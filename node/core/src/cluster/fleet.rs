@@ -42,9 +42,12 @@ fn chooses_nodes(what: &Placing) -> bool {
     match what {
         Placing::CreateTopics(_) | Placing::CreatePartitions(_) => true,
         // An exclusive queue can only be on the node of its connection.
-        Placing::Topology(command) => {
-            !matches!(&command.change, TopologyChange::DeclareQueue(queue) if queue.spec.exclusive.is_some())
-        }
+        Placing::Topology(command) => match &command.change {
+            TopologyChange::DeclareQueue(queue)
+            | TopologyChange::DeclareQueueAs(queue, _)
+            | TopologyChange::DeclareQueueApart(queue, _) => queue.spec.exclusive.is_none(),
+            _ => true,
+        },
         Placing::AlterReplicas(_) | Placing::ReplaceStore(_) | Placing::RemoveNode(_) => false,
     }
 }
