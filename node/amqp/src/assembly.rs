@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use node_core::listening::{ConnectionBudget, RequestPermit};
 use node_core::queues::publication::BODY_BYTES_MAX;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use wire::amqp::{ContentHeader, Frame, Kind, Method, RawProperties};
 
 use super::failure::{Failure, Result, failure};
@@ -71,6 +71,8 @@ pub struct Content {
     pub body: Bytes,
     /// Its share of the budget.
     pub held: RequestPermit,
+    /// A time by which the whole message had been read from the socket.
+    pub received: Instant,
 }
 
 /// The frames of an incomplete command.
@@ -101,7 +103,7 @@ impl Assembly {
     ///
     /// # Errors
     /// 501, 502, 503 and 505, which close the connection.
-    pub async fn take(&mut self, frame: Frame, memory: &mut Memory) -> Result<Option<Command>> {
+    pub async fn take(&mut self, frame: Frame, received: Instant, memory: &mut Memory) -> Result<Option<Command>> {
         let next = match (std::mem::take(self), frame.kind) {
             (Self::Idle, Kind::Method) => {
                 let id = Method::id_of(&frame.payload).unwrap_or_default();
@@ -120,7 +122,7 @@ impl Assembly {
                 return Err(failure!(UnexpectedFrame, "expected the next content frame, got a {kind:?} frame"));
             }
         };
-        let (command, rest) = next.finish();
+        let (command, rest) = next.finish(received);
         if command.as_ref().is_some_and(|command| command.content.is_some()) {
             memory.bodies -= 1;
         }
@@ -148,10 +150,10 @@ impl Assembly {
         is_late
     }
 
-    fn finish(self) -> (Option<Command>, Self) {
+    fn finish(self, received: Instant) -> (Option<Command>, Self) {
         match self {
             Self::Method(method) if !method.has_content() => (Some(Command { method, content: None }), Self::Idle),
-            Self::Body(body) if body.came_bytes == body.header.body_bytes => (Some(body.finish()), Self::Idle),
+            Self::Body(body) if body.came_bytes == body.header.body_bytes => (Some(body.finish(received)), Self::Idle),
             unfinished => (None, unfinished),
         }
     }
@@ -179,10 +181,13 @@ impl Body {
         Ok(())
     }
 
-    fn finish(self) -> Command {
+    fn finish(self, received: Instant) -> Command {
         let body = if self.joined.is_empty() { self.whole } else { self.joined.freeze() };
         let ContentHeader { body_bytes, properties } = self.header;
-        Command { method: self.method, content: Some(Content { properties, body_bytes, body, held: self.held }) }
+        Command {
+            method: self.method,
+            content: Some(Content { properties, body_bytes, body, held: self.held, received }),
+        }
     }
 }
 
@@ -209,7 +214,7 @@ mod tests {
         frame::put_header(&mut bytes, 1, &header, FRAME_BYTES).expect("a small frame");
         let mut assembly = Assembly::default();
         while let Some(frame) = frame::next_frame(&mut bytes, FRAME_BYTES).expect("frames") {
-            assert!(assembly.take(frame, memory).await?.is_none());
+            assert!(assembly.take(frame, Instant::now(), memory).await?.is_none());
         }
         Ok(assembly)
     }
@@ -222,12 +227,12 @@ mod tests {
             let mut command = None;
             for text in parts {
                 assert!(command.is_none());
-                command = assembly.take(part(text), &mut memory).await.unwrap();
+                command = assembly.take(part(text), Instant::now(), &mut memory).await.unwrap();
             }
             assert_eq!(command.unwrap().content.unwrap().body, "abc");
         }
         let mut assembly = begun(3, &mut memory).await.unwrap();
-        assert!(assembly.take(part("abcd"), &mut memory).await.is_err());
+        assert!(assembly.take(part("abcd"), Instant::now(), &mut memory).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

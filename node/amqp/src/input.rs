@@ -73,6 +73,11 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
+    /// A time by which all frames returned so far had been read from the socket.
+    pub fn received(&self) -> Instant {
+        self.heard
+    }
+
     /// Restarts the heartbeat deadline.
     pub fn lives(&mut self) {
         self.heard = Instant::now();

@@ -226,14 +226,14 @@ impl Client {
     }
 
     /// A key that another node has created may be missing from an old image, so only a current one can call it absent.
-    /// A string is never stale, so a check of a moment ago cannot call the strings' log absent.
-    pub async fn confirm_absent(&self, keys: &[Bytes], may_be_strings: bool) -> Result<()> {
+    /// A string is never stale, so only a check that began after `read_at` can call the strings' log absent.
+    pub async fn confirm_absent(&self, keys: &[Bytes], may_be_strings: bool, read_at: Instant) -> Result<()> {
         if !keys.iter().any(|key| self.lacks(key)) {
             return Ok(());
         }
         let is_current = match may_be_strings && self.queues().strings_log().is_none() {
-            true => Box::pin(self.shared.check_image_anew()).await,
-            false => Box::pin(self.shared.check_image()).await,
+            true => Box::pin(self.shared.check_image_after(read_at)).await,
+            false => Box::pin(self.shared.check_image_for(read_at)).await,
         };
         if !is_current {
             return Err(Failure::Unavailable(

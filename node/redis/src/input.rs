@@ -43,6 +43,8 @@ pub struct Hold {
 pub struct Received {
     pub request: Request,
     pub hold: Hold,
+    /// A time by which the request had been read from the socket.
+    pub read_at: Instant,
 }
 
 /// A request, or why none can follow.
@@ -57,6 +59,8 @@ pub struct Input<'a, R> {
     client: &'a Client,
     socket: R,
     bytes: BytesMut,
+    /// When the last read from the socket ended.
+    read_at: Instant,
     decoder: Decoder,
     /// `SMALL_BYTES` of requests need no budget, so that other clients can only slow this one down.
     own: Arc<Semaphore>,
@@ -74,6 +78,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             client,
             socket,
             bytes: BytesMut::new(),
+            read_at: Instant::now(),
             decoder: Decoder::default(),
             own,
             allowance,
@@ -183,7 +188,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
                     }
                 }
             }
-            return Ok(Received { request, hold });
+            return Ok(Received { request, hold, read_at: self.read_at });
         }
     }
 
@@ -198,6 +203,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             Some(until) => timeout_at(until, read).await.map_err(|_| late("was not received in time"))?,
             None => read.await,
         };
+        self.read_at = Instant::now();
         if read.is_ok_and(|count| count > 0) { Ok(()) } else { Err(Ended::Connection(End::Closed)) }
     }
 }

@@ -40,8 +40,9 @@ impl Publishing {
 
 impl Channel {
     pub(super) async fn publish(&mut self, publish: basic::Publish, content: Option<assembly::Content>) -> Result<()> {
+        let received = content.as_ref().map_or_else(Instant::now, |content| content.received);
         let Some(Publishing { publication, terms }) = self.admit(publish, content)? else { return Ok(()) };
-        self.send(publication.route().await?, terms);
+        self.send(publication.route_as_of(received).await?, terms);
         Ok(())
     }
 
@@ -87,9 +88,11 @@ impl Channel {
 
     /// Sends none unless all can be routed and are allowed.
     pub(super) async fn route_and_send(&mut self, all: Vec<Publishing>) -> Result<()> {
+        // A transaction is routed by the bindings at its commit.
+        let committed = Instant::now();
         let mut routed = Vec::with_capacity(all.len());
         for Publishing { publication, terms } in all {
-            routed.push((publication.route().await?, terms));
+            routed.push((publication.route_as_of(committed).await?, terms));
         }
         routed.into_iter().for_each(|(routing, terms)| self.send(routing, terms));
         Ok(())

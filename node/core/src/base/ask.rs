@@ -7,6 +7,7 @@ use model::{GroupId, NodeId};
 use tokio::time::timeout;
 
 use super::Base;
+use super::forwarding::{node_silent, unless_replaced};
 use crate::peer::Peers;
 use crate::peer::link::Failure;
 use crate::peer::refusal::RemoteError;
@@ -52,10 +53,11 @@ impl Base {
         self.peers.request(node, request).await
     }
 
-    /// Sends `request` to the node that leads `group`.
+    /// Sends `request` to the node that leads `group`, and stops waiting if another node takes over.
     pub async fn ask_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, AskError> {
         let leader = self.leader(group).node.ok_or(AskError::NoLeader)?;
-        self.ask(leader, request).await
+        let response = unless_replaced(&self.router, group, leader, Box::pin(self.ask(leader, request))).await;
+        response.unwrap_or_else(|| Err(lost::<R>(leader)))
     }
 
     /// Sends `request` to every live node, including this one. Nodes that give no response are left out.
@@ -66,7 +68,7 @@ impl Base {
     /// Like [`Self::ask_all`], and says which node gave which response.
     pub async fn ask_each<R: Request + Clone>(&self, request: R) -> BTreeMap<NodeId, R::Response> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
-        let results = join_all(nodes.iter().map(|node| self.ask(*node, request.clone()))).await;
+        let results = join_all(nodes.iter().map(|node| self.ask_while_alive(*node, request.clone()))).await;
 
         let mut responses = BTreeMap::new();
         for (node, result) in nodes.into_iter().zip(results) {
@@ -79,19 +81,30 @@ impl Base {
         }
         responses
     }
+
+    async fn ask_while_alive<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+        tokio::select! {
+            biased;
+            response = self.ask(node, request) => response,
+            () = node_silent(&self.router, node) => Err(lost::<R>(node)),
+        }
+    }
+}
+
+/// The error of a request that may have reached `node`, but has no response.
+fn lost<R: Request>(node: NodeId) -> AskError {
+    match R::EFFECT {
+        Effect::Reads => AskError::NoAnswer(node),
+        Effect::Changes => AskError::OutcomeUnknown(node),
+    }
 }
 
 impl Peers {
     /// [`Base::ask`] for an actor, which has no `Base`.
     pub(crate) async fn request<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
-        let lost = match R::EFFECT {
-            Effect::Reads => AskError::NoAnswer(node),
-            Effect::Changes => AskError::OutcomeUnknown(node),
-        };
-
         match timeout(R::WITHIN, self.send_question(node, request.question())).await {
             Ok(Ok(answer)) => R::response(answer).ok_or(AskError::Unexpected(node)),
-            Ok(Err(AskError::NoAnswer(_))) | Err(_) => Err(lost),
+            Ok(Err(AskError::NoAnswer(_))) | Err(_) => Err(lost::<R>(node)),
             Ok(Err(error)) => Err(error),
         }
     }

@@ -7,11 +7,11 @@ use model::controller::Image;
 use model::planted::{self, Bug};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::image_checks::CHECK_TIMEOUT;
 use super::{Base, Error};
 use crate::rpc::requests::{LastIndex, Request};
 
-/// How long a check of the image may take, election of a controller included, and how long its result holds.
-const CHECK_WITHIN: Duration = Duration::from_secs(3);
+/// How long a successful check also covers later requests, if they tolerate a slightly stale image.
 const CHECK_HOLDS: Duration = Duration::from_millis(100);
 /// Between two attempts to find the controller's leader.
 const RETRY: Duration = Duration::from_millis(50);
@@ -34,18 +34,28 @@ impl Base {
 
     /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
     pub async fn check_image(&self) -> bool {
-        self.check_image_by(self.follow_controller()).await
+        self.check_image_for(Instant::now()).await
+    }
+
+    /// Like [`Self::check_image`], for a request that arrived at `received`. Pipelined requests thus share one check.
+    pub async fn check_image_for(&self, received: Instant) -> bool {
+        self.conditions.image_checks.run(received, CHECK_HOLDS, self.follow_controller()).await
     }
 
     /// Like [`Self::check_image`], but no confirmation counts that was asked for before this call.
     pub async fn check_image_anew(&self) -> bool {
-        self.check_unless_within(Duration::ZERO, self.follow_controller()).await
+        self.check_image_after(Instant::now()).await
+    }
+
+    /// Like [`Self::check_image_for`], but only a check that began after `received` counts.
+    pub async fn check_image_after(&self, received: Instant) -> bool {
+        self.conditions.image_checks.run(received, Duration::ZERO, self.follow_controller()).await
     }
 
     async fn follow_controller(&self) -> bool {
         loop {
             match self.confirmed_image().await {
-                Some(image) => return self.catch_up(image.version, Instant::now() + CHECK_WITHIN).await.is_ok(),
+                Some(image) => return self.catch_up(image.version, Instant::now() + CHECK_TIMEOUT).await.is_ok(),
                 None => sleep(RETRY).await,
             }
         }
@@ -53,24 +63,7 @@ impl Base {
 
     /// Like [`Self::check_image`], with another way to catch up.
     pub(crate) async fn check_image_by(&self, caught_up: impl Future<Output = bool>) -> bool {
-        self.check_unless_within(CHECK_HOLDS, caught_up).await
-    }
-
-    /// `holds` is how long an earlier confirmation counts.
-    async fn check_unless_within(&self, holds: Duration, caught_up: impl Future<Output = bool>) -> bool {
-        let called = Instant::now();
-        let mut checked = self.conditions.image_checked.lock().await;
-        if let Some((at, is_current)) = *checked
-            && called < at + if is_current { holds } else { CHECK_HOLDS }
-        {
-            return is_current;
-        }
-
-        let began = Instant::now();
-        let is_current = timeout(CHECK_WITHIN, caught_up).await.unwrap_or(false);
-        // A confirmation vouches for the moment at which it was asked, however long it took.
-        *checked = Some((if is_current { began } else { Instant::now() }, is_current));
-        is_current
+        self.conditions.image_checks.run(Instant::now(), CHECK_HOLDS, caught_up).await
     }
 
     pub(crate) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {

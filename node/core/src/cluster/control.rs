@@ -11,7 +11,7 @@ use model::controller::topology::TopologyChange;
 use model::controller::{self, AllocateProducerIds, Command, Image, Outcome, Placing, Terms};
 use model::machine::Reply;
 use model::tally::Tally;
-use model::{GroupId, limits};
+use model::{GroupId, NodeId, limits};
 use parking_lot::Mutex;
 use raft::ProposeError;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{Cluster, outcome};
 use crate::access::{IdempotentWrite, Permit, Run};
 use crate::base::Error;
+use crate::base::forwarding::{LEADER_REPLACED, unless_replaced};
 use crate::peer::link::Failure;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::requests::AwaitImage;
@@ -73,7 +74,7 @@ impl Cluster {
             }
             let encoded = storage::codec::encode(&command);
             loop {
-                let attempt = timeout_at(deadline, self.attempt(&command, encoded.clone())).await;
+                let attempt = timeout_at(deadline, attempt_at_leader(self, &command, encoded.clone())).await;
                 match attempt.map_err(|_| Error::Timeout)? {
                     Ok(reply) => {
                         self.catch_up(reply.version, deadline).await?;
@@ -95,8 +96,7 @@ impl Cluster {
         })
     }
 
-    async fn attempt(&self, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {
-        let leader = self.controller().ok_or(Attempt::Again)?;
+    async fn attempt(&self, leader: NodeId, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {
         if leader == self.node_id() {
             return self.propose(encoded).await;
         }
@@ -131,7 +131,7 @@ impl Cluster {
         if let Some(refusal) = self.too_early(&command, &image, image.nodes.keys().copied()) {
             return Ok(refusal);
         }
-        let command = command.on(self.terms(&image));
+        let command = super::fleet::avoid_failed_nodes(command.on(self.terms(&image)), &image, &self.router);
         let growth = match self.admit(&command, encoded.len(), &image, group.status_now().term) {
             Ok(growth) => growth,
             Err(outcome) => return Ok(controller::Reply { version: image.version, outcome }),
@@ -205,6 +205,14 @@ impl Permit<IdempotentWrite, Cluster> {
             .map(|id| (id, 0))
             .ok_or_else(|| Error::Unavailable("the controller allocated no producer ids".to_owned()))
     }
+}
+
+/// Makes one attempt at the controller's current leader. The attempt ends early if another node takes over.
+async fn attempt_at_leader(cluster: &Cluster, command: &Command, encoded: Bytes) -> Result<controller::Reply, Attempt> {
+    let leader = cluster.controller().ok_or(Attempt::Again)?;
+    let attempt = Box::pin(cluster.attempt(leader, command, encoded));
+    let reply = unless_replaced(&cluster.router, GroupId::CONTROLLER, leader, attempt).await;
+    reply.unwrap_or_else(|| Err(Attempt::Unknown(LEADER_REPLACED.to_owned())))
 }
 
 /// Whether the command is idempotent.

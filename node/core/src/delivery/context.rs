@@ -18,6 +18,7 @@ use super::key_order::budget::KeyBudget;
 use super::queue::now::Now;
 use super::records::RecordFetcher;
 use crate::base::Base;
+use crate::base::forwarding::{LEADER_REPLACED, unless_replaced};
 use crate::cluster::Cluster;
 use crate::log::Log;
 use crate::peer::link::Failure;
@@ -26,6 +27,8 @@ use crate::rpc::queues::{Request, Response};
 
 /// The number that identifies a queue's own, unnamed cursor among the cursors of its log.
 pub(crate) const CURSOR: u32 = 0;
+/// How long a request to a replaced leader stays pending. This exceeds the silence after which a connection is closed.
+const ABANDONED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The future response to a request, with the byte buffers (usually record batches) that accompany the response.
 pub(crate) type Served = BoxFuture<'static, (Response, Vec<Bytes>)>;
@@ -130,6 +133,27 @@ impl DeliveryContext {
             let (head, parts) = sent.await?;
             let response = Response::decode(&head).map_err(|error| Failure::Broken(error.to_string()))?;
             Ok((response, parts))
+        })
+    }
+
+    /// Like `send_request`, for a request to the leader of `group`. Fails with `Failure::Broken` if another node takes
+    /// over before `leader` responds.
+    pub(crate) fn send_to_leader(&self, leader: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Sent {
+        let mut sent = self.send_request(leader, group, request, parts);
+        let context = self.clone();
+        Box::pin(async move {
+            if let Some(response) = unless_replaced(&context.router, group, leader, &mut sent).await {
+                return response;
+            }
+
+            // A silent connection is closed only while a request is pending. If it stayed open, TCP could deliver this
+            // request minutes later, when the node may lead again.
+            if leader != context.node_id() {
+                context.work("abandoned request", async move {
+                    let _too_late = timeout(ABANDONED_TIMEOUT, sent).await;
+                });
+            }
+            Err(Failure::Broken(LEADER_REPLACED.to_owned()))
         })
     }
 

@@ -143,7 +143,7 @@ async fn send_dead_letters(
 
     let numbers: Vec<u64> = letters.iter().map(|letter| letter.number).collect();
     let response = match log.context.router.leader(target.group).node {
-        Some(leader) => log.context.send_request(leader, target.group, Request::Letters(letters), batches).await,
+        Some(leader) => log.context.send_to_leader(leader, target.group, Request::Letters(letters), batches).await,
         None => Ok((Response::NotHere, Vec::new())),
     };
     let arrived = match response {

@@ -97,7 +97,11 @@ impl Subjects {
                 Member::At(_) if only.is_some() => false,
                 Member::At(node) => !is_closed || self.may_get_at(node, &members, &envelope, stream.as_deref()),
             };
-            match choose(&members, envelope.way, takes) {
+            // The members of a silent node stay in the table until its link times out, so they are the last choice.
+            let is_silent = |member: &Member<'_>| matches!(*member, Member::At(node) if !self.is_presumed_alive(node));
+            let chosen = choose(&members, envelope.way, |member| !is_silent(member) && takes(member))
+                .or_else(|| choose(&members, envelope.way, |member| is_silent(member) && takes(member)));
+            match chosen {
                 Some(Member::Local(_)) => heard.has_receivers = true,
                 Some(Member::At(node)) => nodes.entry(node).or_default().push(name),
                 None => {}

@@ -26,12 +26,20 @@ use crate::delivery::context::DeliveryContext;
 use crate::delivery::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
 use crate::rpc::queues::{QueueCounts, Request, Response};
 
-/// How long a publish with a confirm waits for a leader, and how long any publish waits for the leader's response.
+/// How long a publish with a confirm waits for a leader, and how long a small publish waits for the leader's response.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client's request other than a publish waits for the queue's leader.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the metadata image may take to reach a live node.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Returns how long a publish request of `bytes` waits for its response. A large message gets time to cross a link of
+/// 1 Mbit/s to the leader and again to a follower. It would otherwise time out and be resent without end.
+fn publish_timeout(bytes: usize) -> Duration {
+    const ORDINARY_BYTES: usize = 1 << 20;
+    const BYTES_PER_SECOND: usize = 64 << 10;
+    LEADER_TIMEOUT + Duration::from_secs((bytes.saturating_sub(ORDINARY_BYTES) / BYTES_PER_SECOND) as u64)
+}
 
 /// Identifies a link. A log can be addressed both as a topic partition and as a queue, and has a separate link for
 /// each.
@@ -191,7 +199,7 @@ impl QueueGateway {
                     && let Ok((response, parts)) = self
                         .0
                         .context
-                        .send_request(leader, queue.partition_group, request.clone(), parts.to_vec())
+                        .send_to_leader(leader, queue.partition_group, request.clone(), parts.to_vec())
                         .await
                     && response != Response::NotHere
                 {

@@ -16,7 +16,7 @@ use model::controller::topology::{KindRefusal, LogOperation};
 use model::level::{Level, LevelTooLow};
 use model::stream::{Condition, Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
 use model::subject;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
 
@@ -34,7 +34,7 @@ use crate::message::{PROPERTIES, marked, without_foreign_user_ids};
 use crate::rpc::queues::{Request, Response};
 use crate::rpc::streams::{Call, CallError, Outcome};
 
-/// How long the gateway waits for a response before it looks up the leader again and retries.
+/// The minimum time that a leader has to respond to a request.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of ids or keys in a request for which the leader must look up each one in the log.
 pub(crate) const LOOKUPS_MAX: usize = 256;
@@ -404,8 +404,9 @@ impl StreamGateway {
         while Instant::now() < until {
             if let Some(leader) = self.context().router.leader(stream.group()).node {
                 *attempts += 1;
-                let response = self.context().send_request(leader, stream.group(), request.clone(), parts.clone());
-                match timeout(ATTEMPT_TIMEOUT, response).await {
+                let response = self.context().send_to_leader(leader, stream.group(), request.clone(), parts.clone());
+                // A large response may take long on a slow link, where a retry would only queue another copy behind it.
+                match timeout_at(until.max(Instant::now() + ATTEMPT_TIMEOUT), response).await {
                     Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
                     Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}

@@ -1,25 +1,26 @@
 //! Sends the markers of decided transactions to the leaders of their participants, until each is applied.
 //! Nothing here is replicated: a new leader sends all markers of a transaction that is not complete.
 //! Bounded: a participant's marker is in one list or one question at a time.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::NodeId;
 use model::assign::TopicPartition;
 use model::controller::Image;
-use tokio::time::{Instant, sleep};
+use model::{GroupId, NodeId};
+use tokio::time::Instant;
 
 use super::Coordinator;
 use super::volatile::Alarm;
 use crate::base::Context;
+use crate::base::forwarding::{leader_replaced, node_silent};
 use crate::rpc::requests::WriteMarkers;
 use crate::rpc::transactions::{AddressedMarker, ITEMS_PER_QUESTION};
 
-/// The delay before markers are sent again, and how often a slow receiver is checked for life.
+/// The delay before markers are sent again.
 const RESEND_DELAY: Duration = Duration::from_millis(50);
 
 /// A marker with its transactional id.
@@ -68,8 +69,8 @@ impl Coordinator {
     /// The participant's leader. For a partition that the image lacks it is this node, which finds out whether the
     /// topic is deleted.
     fn receiver(&self, image: &Image, to: TopicPartition) -> Option<NodeId> {
-        match image.topic_by_id(to.topic).and_then(|topic| topic.partition(to.partition)) {
-            Some(partition) => self.context.router.leader(partition.group).node,
+        match group_of(image, to) {
+            Some(group) => self.context.router.leader(group).node,
             None => Some(self.context.node),
         }
     }
@@ -98,18 +99,25 @@ impl Coordinator {
     }
 }
 
+fn group_of(image: &Image, to: TopicPartition) -> Option<GroupId> {
+    Some(image.topic_by_id(to.topic)?.partition(to.partition)?.group)
+}
+
 async fn send(context: Arc<Context>, node: NodeId, markers: Vec<Outgoing>) -> Answers {
     let request = WriteMarkers { markers: markers.iter().map(|(_, marker)| *marker).collect() };
-    // The partitions of a silent node have new leaders long before the question times out.
-    let died = async {
-        while context.router.is_alive(node) {
-            sleep(RESEND_DELAY).await;
-        }
-    };
+    let groups: BTreeSet<GroupId> =
+        markers.iter().filter_map(|(_, marker)| group_of(&context.image.borrow(), marker.to)).collect();
+
+    // The partitions of a silent or stuck node have new leaders long before the question times out.
+    let mut replaced = FuturesUnordered::new();
+    for group in groups {
+        replaced.push(leader_replaced(&context.router, group, node));
+    }
     let mut applied = tokio::select! {
         biased;
         answer = context.peers.request(node, request) => answer.unwrap_or_default(),
-        () = died => Vec::new(),
+        () = node_silent(&context.router, node) => Vec::new(),
+        Some(()) = replaced.next() => Vec::new(),
     };
     applied.resize(markers.len(), false);
     markers.into_iter().zip(applied).collect()

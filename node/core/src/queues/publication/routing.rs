@@ -10,6 +10,7 @@ use model::controller::security::{self, Resource, Right};
 use model::controller::topology::{Queue, Route};
 use model::exchange::Routed;
 use model::planted::{self, Bug};
+use tokio::time::Instant;
 
 use super::{InvalidMessage, Publication, delay};
 use crate::access::{Guarded, Permit, Write, beyond_grant, has_topic_keys, on_topic_of};
@@ -69,13 +70,24 @@ impl Publication {
     /// Finds the receivers. If there are none it waits for an up-to-date image, since this node may have missed a
     /// declaration. Fails if the exchange has been deleted since the check.
     pub async fn route(self) -> Result<Routing, InvalidMessage> {
+        self.route_as_of(Instant::now()).await
+    }
+
+    /// Like [`Self::route`], for a message that had arrived by `received`. Before the message counts as unroutable, the
+    /// image must have every binding that was confirmed by then. Messages that arrive together share that check.
+    pub async fn route_as_of(self, received: Instant) -> Result<Routing, InvalidMessage> {
         let routing = self.route_at_once()?;
         if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
             return Ok(routing);
         }
 
-        let is_doubtful = !Box::pin(routing.publication.queues.check_topology()).await;
-        Ok(Routing { is_doubtful, ..routing.publication.route_at_once()? })
+        let queues = &routing.publication.queues;
+        let is_current = if queues.has_older_controller() {
+            Box::pin(queues.check_topology()).await
+        } else {
+            Box::pin(queues.check_image_after(received)).await
+        };
+        Ok(Routing { is_doubtful: !is_current, ..routing.publication.route_at_once()? })
     }
 
     /// Finds the receivers in this node's image as it is.

@@ -24,8 +24,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 pub use self::subscription::Subscription;
 use self::subscription::pump;
-use super::LEADER_TIMEOUT;
 use super::state::{Doubt, GetOutcome, PendingSettlement, Published, QueuedPublish, State, SyncReport, bytes_of};
+use super::{LEADER_TIMEOUT, publish_timeout};
 use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::responses::MAYBE_APPENDED;
 use crate::delivery::queue::sync_state;
@@ -335,7 +335,7 @@ impl Link {
     }
 
     fn send(&self, to: NodeId, request: Request, parts: Vec<Bytes>) -> BoxFuture<'static, RpcResult> {
-        self.context.send_request(to, self.queue.partition_group, request, parts)
+        self.context.send_to_leader(to, self.queue.partition_group, request, parts)
     }
 
     /// Reports the changed consumers to the leader. Sends the full list instead if the link has to attach first, or if
@@ -409,7 +409,8 @@ impl Link {
         let answer = self.send(leader, request, parts);
         in_flight.all.push(Box::pin(async move {
             let late = || Failure::Broken("the queue's leader did not respond in time".to_owned());
-            let answer = timeout(LEADER_TIMEOUT, answer).await.unwrap_or_else(|_elapsed| Err(late()));
+            let limit = publish_timeout(bytes_of(&waiting));
+            let answer = timeout(limit, answer).await.unwrap_or_else(|_elapsed| Err(late()));
             Completed::Published(waiting, term, answer)
         }));
     }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{GroupId, NodeId};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::responses::GatewayState;
@@ -45,8 +45,7 @@ impl ConsumerDiscovery {
 
         let answers = FuturesUnordered::new();
         for &node in silent.keys() {
-            let state = context.ask_gateway(node, group);
-            answers.push(state.map(move |state| (state == Some(GatewayState::Idle)).then_some(node)).boxed());
+            answers.push(ask_if_idle(context.clone(), node, group).boxed());
         }
         Self { until: Instant::now() + GRACE, silent, answers }
     }
@@ -96,6 +95,21 @@ impl ConsumerDiscovery {
 
     pub(super) fn is_over(&self) -> bool {
         self.silent.is_empty() || Instant::now() >= self.until
+    }
+}
+
+/// Asks `node` to report its consumers, and returns its id if it has none. Retries for a live node, because the first
+/// request to a node fails while the connection is being opened, and an idle node never reports by itself.
+async fn ask_if_idle(context: DeliveryContext, node: NodeId, group: GroupId) -> Option<NodeId> {
+    let until = Instant::now() + GRACE;
+    loop {
+        if let Some(state) = context.ask_gateway(node, group).await {
+            return (state == GatewayState::Idle).then_some(node);
+        }
+        if !context.is_alive(node) || Instant::now() >= until {
+            return None;
+        }
+        sleep(SILENT_CHECK).await;
     }
 }
 
