@@ -5,9 +5,11 @@
 
 mod leaders;
 mod leaving;
+mod racks;
 mod replication;
 mod risk;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -16,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{NodeId, PartitionIndex};
 
 pub use leaving::{Departure, Loss, plan_departure};
+pub use racks::RackLayout;
 pub use replication::plan_replication;
 pub use risk::{Risk, quorum_lost};
 
@@ -169,7 +172,7 @@ pub fn replace(fleet: &Fleet, one: &Move, is_lost: impl Fn(NodeId) -> bool) -> O
     draft.placed[place].clone_from(&one.to);
     let left: Vec<NodeId> = one.from.iter().copied().filter(|node| !one.to.contains(node)).collect();
     for lost in one.to.iter().copied().filter(|node| !one.from.contains(node) && is_lost(*node)) {
-        let to = draft.lightest(place, lost, 0, &left)?;
+        let to = draft.lightest(place, lost, &left)?;
         draft.placed[place] = draft.replaced(place, lost, to);
     }
     Some(draft.placed[place].clone())
@@ -185,6 +188,7 @@ pub fn plan_leaders(fleet: &Fleet) -> Plan {
 
 struct Draft<'a> {
     fleet: &'a Fleet,
+    layout: RackLayout<'a>,
     /// The planned nodes of each partition, indexed like `fleet.pieces`.
     placed: Vec<Vec<NodeId>>,
     loads: BTreeMap<NodeId, Load>,
@@ -199,7 +203,9 @@ impl<'a> Draft<'a> {
     fn of(fleet: &'a Fleet) -> Self {
         let loads = fleet.nodes.keys().map(|node| (*node, Load::default())).collect();
         let held = fleet.nodes.keys().map(|node| (*node, BTreeSet::new())).collect();
-        let mut draft = Draft { fleet, placed: Vec::new(), loads, held, fixed: BTreeSet::new(), stays: Vec::new() };
+        let layout = RackLayout::new(fleet.nodes.iter().map(|(node, carrier)| (*node, carrier.rack.as_deref())));
+        let mut draft =
+            Draft { fleet, layout, placed: Vec::new(), loads, held, fixed: BTreeSet::new(), stays: Vec::new() };
         for (place, piece) in fleet.pieces.iter().enumerate() {
             draft.placed.push(piece.replicas.clone());
             for (rank, node) in piece.replicas.iter().enumerate() {
@@ -260,11 +266,9 @@ impl<'a> Draft<'a> {
         self.fleet.pieces[place].bytes + REPLICA_BYTES
     }
 
-    /// The number of racks that these nodes span. A node without a rack counts as a rack by itself.
-    fn racks(&self, nodes: &[NodeId]) -> usize {
-        let rack = |node: &NodeId| self.carrier(*node).and_then(|carrier| carrier.rack.as_deref());
-        let named: BTreeSet<&str> = nodes.iter().filter_map(rack).collect();
-        named.len() + nodes.iter().filter(|node| rack(node).is_none()).count()
+    /// Compares the crowding of a partition's racks after a move with the crowding before it.
+    fn crowding_change(&self, place: usize, from: NodeId, to: NodeId) -> Ordering {
+        self.layout.crowding(&self.replaced(place, from, to)).cmp(&self.layout.crowding(&self.placed[place]))
     }
 
     /// The nodes of a piece with one replaced.
@@ -276,7 +280,7 @@ impl<'a> Draft<'a> {
     fn may_go(&self, place: usize, from: NodeId, to: NodeId) -> bool {
         let nodes = &self.placed[place];
         let free = !self.fixed.contains(&place) && self.takes(to) && !nodes.contains(&to);
-        free && self.racks(&self.replaced(place, from, to)) >= self.racks(nodes)
+        free && self.layout.spanned(&self.replaced(place, from, to)) >= self.layout.spanned(nodes)
     }
 
     fn has_free_node(&self, place: usize) -> bool {
@@ -291,7 +295,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Moves replicas off the leaving nodes, the largest first.
-    /// With `spread`, also moves a replica if that adds a rack.
+    /// With `spread`, also moves a replica if that spreads the partition more evenly across racks.
     fn relocate_all(&mut self, spread: bool) {
         let mut order: Vec<usize> = (0..self.placed.len()).filter(|place| !self.fixed.contains(place)).collect();
         order.sort_by_key(|place| (std::cmp::Reverse(self.fleet.pieces[*place].bytes), *place));
@@ -299,29 +303,29 @@ impl<'a> Draft<'a> {
             for from in self.fleet.pieces[place].replicas.clone() {
                 let Some(carrier) = self.carrier(from) else { continue };
                 if carrier.leaves {
-                    match self.lightest(place, from, 0, &[]) {
+                    match self.lightest(place, from, &[]) {
                         Some(to) => self.relocate(place, from, to),
                         None if self.has_free_node(place) => self.stay(place, Why::NoPlace(from)),
                         None => self.stay(place, Why::NoNode(from)),
                     }
                 } else if !carrier.takes {
                     self.stay(place, Why::Down(from));
-                } else if let Some(to) = self.lightest(place, from, 1, &[]).filter(|_| spread) {
+                } else if spread
+                    && let Some(to) = self.lightest(place, from, &[])
+                    && self.crowding_change(place, from, to).is_lt()
+                {
                     self.relocate(place, from, to);
                 }
             }
         }
     }
 
-    /// The best node for the replica on `from` among those that add at least `racks_more` racks. Prefers more racks,
-    /// then nodes outside `last`, then the lightest load.
-    fn lightest(&self, place: usize, from: NodeId, racks_more: usize, last: &[NodeId]) -> Option<NodeId> {
-        let racks = self.racks(&self.placed[place]) + racks_more;
+    /// The best node for the replica on `from`. Prefers the rack with the fewest replicas of the partition, then nodes
+    /// outside `last`, then the lightest load.
+    fn lightest(&self, place: usize, from: NodeId, last: &[NodeId]) -> Option<NodeId> {
         let may = self.fleet.nodes.keys().copied().filter(|to| self.may_go(place, from, *to));
-        let spread = may.map(|to| (self.racks(&self.replaced(place, from, to)), to)).filter(|(now, _)| *now >= racks);
-        spread
-            .min_by_key(|(now, to)| (std::cmp::Reverse(*now), last.contains(to), self.weight(*to), *to))
-            .map(|(_, to)| to)
+        let crowding = |to: NodeId| self.layout.crowding(&self.replaced(place, from, to));
+        may.min_by_key(|to| (crowding(*to), last.contains(to), self.weight(*to), *to))
     }
 
     /// Moves replicas from nodes that carry more than the mean to those that carry less, until all are near it.
@@ -360,6 +364,7 @@ impl<'a> Draft<'a> {
         let held = self.held.get(&from)?.iter().copied();
         let movable: Vec<(u64, usize)> = held
             .filter(|place| self.weight_of(*place) < gap && self.may_go(*place, from, to))
+            .filter(|place| self.crowding_change(*place, from, to).is_le())
             .map(|place| (self.weight_of(place), place))
             .collect();
         let fitting = movable.iter().filter(|(weight, _)| *weight <= wish);

@@ -29,7 +29,7 @@ impl Draft<'_> {
     fn best_to_add(&self, place: usize) -> Option<NodeId> {
         let nodes = &self.placed[place];
         let free = self.fleet.nodes.keys().copied().filter(|node| self.takes(*node) && !nodes.contains(node));
-        free.min_by_key(|node| (Reverse(self.racks(&[&nodes[..], &[*node]].concat())), self.weight(*node)))
+        free.min_by_key(|node| (self.layout.crowding(&[&nodes[..], &[*node]].concat()), self.weight(*node)))
     }
 
     /// A replica that is out of sync goes first, the preferred leader last.
@@ -38,7 +38,7 @@ impl Draft<'_> {
         nodes.iter().copied().max_by_key(|node| {
             let others: Vec<NodeId> = nodes.iter().copied().filter(|other| other != node).collect();
             let is_out_of_sync = !self.fleet.pieces[place].well.contains(node);
-            (is_out_of_sync, nodes.first() != Some(node), self.racks(&others), self.weight(*node))
+            (is_out_of_sync, nodes.first() != Some(node), Reverse(self.layout.crowding(&others)), self.weight(*node))
         })
     }
 }

@@ -128,6 +128,16 @@ fn racks_that_are_not_used_are_filled_first() {
 }
 
 #[test]
+fn a_rebalance_leaves_no_rack_with_three_of_five_replicas() {
+    // Equal loads would put more than two replicas of each partition into rack a.
+    let racks = ["a", "a", "a", "a", "a", "b", "b", "c"].map(Some);
+    let fleet = fleet(&racks, &[(MIB, &[1, 2, 3, 6, 8][..]); 12]);
+    for piece in carried_out(&fleet, &plan(&fleet)).pieces {
+        assert_eq!(piece.replicas.iter().filter(|node| node.0 <= 5).count(), 2, "{piece:?}");
+    }
+}
+
+#[test]
 fn leaders_are_levelled_along_chains() {
     // Node 1 leads three, node 3 none; there is no partition that both hold.
     let fleet = fleet(&[None; 3], &[(0, &[1, 2]), (0, &[1, 2]), (0, &[1, 2]), (0, &[2, 3])]);
