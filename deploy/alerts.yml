@@ -60,6 +60,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have no leader because a majority of their replicas is down. Find their nodes with `flotilla topic describe`, and start those nodes."
           runbook: docs/runbook.md#partitions-have-no-leader
+      - alert: NodeFailed
+        expr: flotilla:findings{kind="node_failed"} > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} nodes are running but cannot replicate because of a disk or network fault. Run `flotilla cluster health` to see the nodes and the causes, and do not stop another node."
+          runbook: docs/runbook.md#a-node-is-running-but-has-failed
       - alert: NodeUnready
         expr: flotilla:node_findings{kind="node_unready"} > 0 unless on (cluster_id) flotilla:findings{kind="no_majority"} > 0
         for: 10m
@@ -79,7 +86,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} pairs of nodes cannot reach each other. Find them with `flotilla cluster health`, and check the network and the firewalls."
+          summary: "{{ $value }} pairs of nodes cannot reach each other. Find them with `flotilla cluster health`, and check the network, the firewalls and the MTU."
           runbook: docs/runbook.md#two-nodes-cannot-reach-each-other
       - alert: SharedAddress
         expr: flotilla:findings{kind="shared_address"} > 0
@@ -102,6 +109,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have a replica that is down or out of sync, and one more failure may make them unavailable. Start any node that is down, and do not stop another node."
           runbook: docs/runbook.md#replicas-are-missing
+      - alert: RackHoldsMajority
+        expr: flotilla:findings{kind="rack_holds_majority"} > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Losing one rack would leave the controller or some partitions without a majority. Check with `flotilla cluster health` that all nodes are healthy, and then run `flotilla rebalance apply`."
+          runbook: docs/runbook.md#one-rack-holds-a-majority
       - alert: FewReplicas
         expr: |
           sum by (cluster_id) (flotilla:findings{kind=~"one_replica|two_replicas"}) > 0
@@ -111,6 +125,13 @@ groups:
         annotations:
           summary: "{{ $value }} topics have only one or two replicas, and become unavailable when one node fails. Find them with `flotilla cluster health`, and run `flotilla topic alter NAME --replication 3` for each topic."
           runbook: docs/runbook.md#topics-have-too-few-replicas
+      - alert: NodeSlow
+        expr: flotilla:findings{kind="node_slow"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} nodes are much slower than the others because of a slow disk or a lack of CPU time. Run `flotilla cluster health` to see the nodes and the causes."
+          runbook: docs/runbook.md#a-node-is-slow
       - alert: NodeStalls
         expr: flotilla:findings{kind="node_stalls"} > 0
         for: 5m

@@ -127,6 +127,45 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a running node has failed
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_failed"}', values: 0 0 1x3 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="node_failed"}', values: 0x5 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NodeFailed", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="NodeFailed", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a node is slow
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="node_slow"}', values: 0 0 1x7 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="node_slow"}', values: 0x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="NodeSlow", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="NodeSlow", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: one rack holds a majority
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="rack_holds_majority"}', values: 0 0 1x32 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="rack_holds_majority"}', values: 0x34 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="RackHoldsMajority", alertstate="firing"}', eval_time: 31m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="RackHoldsMajority", alertstate="firing"})
+        eval_time: 32m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: two folders have forked, as only one node knows
     interval: 1m
     input_series:

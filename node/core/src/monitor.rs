@@ -19,6 +19,7 @@ mod health;
 mod history;
 mod jetstream;
 mod lag;
+mod racks;
 mod runbook;
 mod sampler;
 mod survey;

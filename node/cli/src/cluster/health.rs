@@ -79,7 +79,9 @@ async fn check(list: &str) -> anyhow::Result<Health> {
     nodes.sort_unstable();
     let probed = nodes.into_iter().map(async |(id, admin)| (id, probe(&cluster.cluster_id, id, admin).await));
     for (id, probed) in join_all(probed).await {
-        let explains = |one: &FindingView| one.node == Some(id) && ["node_down", "node_unready"].contains(&&*one.kind);
+        let explains = |one: &FindingView| {
+            one.node == Some(id) && ["node_down", "node_failed", "node_unready"].contains(&&*one.kind)
+        };
         match probed {
             Ok(()) => health.nodes_ready.push(id),
             Err(_) if findings.iter().any(explains) => {}

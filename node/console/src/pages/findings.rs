@@ -64,7 +64,10 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("unacknowledged", _) => "queues have a message that has been unacknowledged for a long time",
         ("unconsumed", _) => "queues have messages and no consumer",
         ("node_down", _) => "nodes are down",
+        ("node_failed", _) => "nodes have failed",
+        ("node_slow", _) => "nodes are slow",
         ("node_unready", _) => "nodes are not ready",
+        ("rack_holds_majority", _) => "racks are single points of failure",
         (other, _) => &format!("findings: {}", other.replace('_', " ")),
     };
 

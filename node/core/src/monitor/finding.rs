@@ -12,7 +12,7 @@ use super::bounds;
 use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
 use super::transactions::HeldPartition;
-use crate::cluster::{Difference, RAISE_REPLICAS, some_topics, two_replicas_warning};
+use crate::cluster::{Difference, NodeFault, RAISE_REPLICAS, some_topics, two_replicas_warning};
 use crate::config::units::rounded_duration;
 use crate::delivery::{CursorBound, ReachedBound};
 
@@ -46,6 +46,8 @@ pub enum Finding {
     DiskLow { node: u32, advice: String },
     /// A node sends no heartbeats.
     NodeDown { node: u32 },
+    /// A node is running, but a fault of its disk or network prevents it from replicating.
+    NodeFailed { node: u32, fault: NodeFault },
     /// Two running nodes cannot reach each other.
     LinkCut { nodes: [u32; 2] },
     /// Two nodes advertise the same address to clients.
@@ -66,6 +68,8 @@ pub enum Finding {
     /// Recovery points are being created, but nodes have different archive locations or keys, or old recovery points
     /// cannot be deleted.
     ArchiveAtRisk { reason: String },
+    /// A node is much slower than the majority of the nodes.
+    NodeSlow { node: u32, fault: NodeFault },
     /// A node stalls repeatedly, which makes failover slower.
     NodeStalls { node: u32 },
     /// A node's clock differs greatly from the majority's. `ahead_seconds` is negative if the clock is behind.
@@ -77,6 +81,9 @@ pub enum Finding {
     TwoReplicas { topics: Vec<String> },
     /// These topics have one replica, although there are more nodes.
     OneReplica { topics: Vec<String> },
+    /// Losing this rack would leave the controller, or some partitions of these topics, without a majority. A better
+    /// placement on the existing nodes would avoid that.
+    RackHoldsMajority { rack: String, controller: bool, partitions: u64, topics: Vec<String> },
     /// A queue or a named cursor is blocked because it has reached a limit.
     BoundReached { reached: ReachedBound },
     /// A share group cannot read a partition, because a cursor of another protocol has the same name there.
@@ -101,7 +108,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 25] = [
+pub(super) const MEASURED: [FindingKind; 28] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -109,6 +116,7 @@ pub(super) const MEASURED: [FindingKind; 25] = [
     problem("leaderless"),
     problem("disk_low"),
     problem("node_down"),
+    problem("node_failed"),
     problem("link_cut"),
     problem("shared_address"),
     problem("certificate_invalid"),
@@ -118,11 +126,13 @@ pub(super) const MEASURED: [FindingKind; 25] = [
     warning("archive_stale"),
     warning("archive_damaged"),
     warning("archive_at_risk"),
+    warning("node_slow"),
     warning("node_stalls"),
     warning("clock_wrong"),
     warning("clocks_differ"),
     warning("two_replicas"),
     warning("one_replica"),
+    warning("rack_holds_majority"),
     warning("bound_reached"),
     warning("share_group_blocked"),
     warning("long_transaction"),
@@ -162,6 +172,7 @@ impl Finding {
             Self::Leaderless { .. } => problem("leaderless"),
             Self::DiskLow { .. } => problem("disk_low"),
             Self::NodeDown { .. } => problem("node_down"),
+            Self::NodeFailed { .. } => problem("node_failed"),
             Self::LinkCut { .. } => problem("link_cut"),
             Self::SharedAddress { .. } => problem("shared_address"),
             Self::CertificateInvalid { .. } => problem("certificate_invalid"),
@@ -171,11 +182,13 @@ impl Finding {
             Self::ArchiveStale { .. } => warning("archive_stale"),
             Self::ArchiveDamaged { .. } => warning("archive_damaged"),
             Self::ArchiveAtRisk { .. } => warning("archive_at_risk"),
+            Self::NodeSlow { .. } => warning("node_slow"),
             Self::NodeStalls { .. } => warning("node_stalls"),
             Self::ClockWrong { .. } => warning("clock_wrong"),
             Self::ClocksDiffer { .. } => warning("clocks_differ"),
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
+            Self::RackHoldsMajority { .. } => warning("rack_holds_majority"),
             Self::BoundReached { .. } => warning("bound_reached"),
             Self::ShareGroupBlocked { .. } => warning("share_group_blocked"),
             Self::LongTransaction { .. } => warning("long_transaction"),
@@ -191,6 +204,7 @@ impl Finding {
             Self::Leaderless { partitions } | Self::UnderReplicated { partitions } => *partitions,
             Self::FoundersMissing { nodes } => *nodes,
             Self::TwoReplicas { topics } | Self::OneReplica { topics } => topics.len() as u64,
+            Self::RackHoldsMajority { controller, partitions, .. } => u64::from(*controller) + *partitions,
             _ => 1,
         }
     }
@@ -200,6 +214,8 @@ impl Finding {
         match self {
             Self::DiskLow { node, .. }
             | Self::NodeDown { node }
+            | Self::NodeFailed { node, .. }
+            | Self::NodeSlow { node, .. }
             | Self::CertificateInvalid { node, .. }
             | Self::NodeUnready { node, .. }
             | Self::NodeStalls { node }
@@ -225,6 +241,8 @@ impl Finding {
             Self::Leaderless { partitions: count } => format!("{} no leader", partitions(*count)),
             Self::DiskLow { node, .. } => format!("the disk of node {node} is nearly full"),
             Self::NodeDown { node } => format!("node {node} is down"),
+            Self::NodeFailed { node, fault } => format!("node {node} has failed: {fault}"),
+            Self::NodeSlow { node, fault } => format!("node {node} is slow: {fault}"),
             Self::LinkCut { nodes: [one, other] } => format!("nodes {one} and {other} cannot reach each other"),
             Self::SharedAddress { nodes: [one, other], address } => {
                 format!("nodes {one} and {other} both advertise the address {address} to clients")
@@ -254,6 +272,12 @@ impl Finding {
             }
             Self::TwoReplicas { topics } => two_replicas_warning(topics),
             Self::OneReplica { topics } => format!("there is only one replica of {}", some_topics(topics)),
+            Self::RackHoldsMajority { rack, controller, partitions: count, topics } => {
+                format!(
+                    "losing rack {rack} would leave {} without a majority",
+                    raft_groups(*controller, *count, topics)
+                )
+            }
             Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::what(reached),
             Self::LongTransaction { held } => held.to_string(),
             Self::LenientRules => {
@@ -287,7 +311,8 @@ impl Finding {
             }
             Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } => advice,
             Self::NodeDown { .. } => "Start the node, or check the network. The node catches up automatically.",
-            Self::LinkCut { .. } => "Check the network between their peer ports.",
+            Self::NodeFailed { fault, .. } | Self::NodeSlow { fault, .. } => fault_advice(*fault),
+            Self::LinkCut { .. } => "Check the network between their peer ports, including firewalls and the MTU.",
             Self::SharedAddress { .. } => "Give each node its own address in the `advertise` settings.",
             Self::CertificateInvalid { .. } => {
                 "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's built-in CA, run \
@@ -313,6 +338,7 @@ impl Finding {
                  three nodes."
             }
             Self::TwoReplicas { .. } => RAISE_REPLICAS,
+            Self::RackHoldsMajority { partitions, .. } => rack_advice(*partitions),
             Self::OneReplica { .. } => {
                 "A topic with one replica is unavailable while its node is down. To add replicas, run `flotilla topic \
                  alter NAME --replication 3`."
@@ -331,6 +357,46 @@ impl Finding {
             }
         };
         advice.to_owned()
+    }
+}
+
+fn fault_advice(fault: NodeFault) -> &'static str {
+    match fault {
+        NodeFault::Isolated => "Check that the other nodes are running, and that the node can reach their peer ports.",
+        NodeFault::PeerPortBlocked => {
+            "Allow incoming connections to the node's peer port in the firewall, and check its peer address in \
+             `flotilla node ls`."
+        }
+        NodeFault::LargePacketsDropped => {
+            "Set the node's MTU to a size that the whole path to the other nodes supports."
+        }
+        NodeFault::DiskHung => "Check the node's kernel log for I/O errors, and reattach or replace its disk.",
+        NodeFault::DiskSlow => "Check whether the node's disk is failing, shared, or at its IOPS or throughput limit.",
+        NodeFault::Starved => {
+            "Raise the node's CPU limit, and check its machine for other busy processes and swapping."
+        }
+    }
+}
+
+/// For example, `the controller and 2 partitions of topic orders`.
+fn raft_groups(controller: bool, partitions: u64, topics: &[String]) -> String {
+    let mut groups = Vec::new();
+    if controller {
+        groups.push("the controller".to_owned());
+    }
+    if partitions > 0 {
+        let noun = if partitions == 1 { "partition" } else { "partitions" };
+        groups.push(format!("{partitions} {noun} of {}", some_topics(topics)));
+    }
+    groups.join(" and ")
+}
+
+fn rack_advice(partitions: u64) -> &'static str {
+    if partitions == 0 {
+        "Make sure that all nodes are healthy, upgraded and not drained. The controller then spreads its voters \
+         automatically."
+    } else {
+        "Make sure that all nodes are healthy and not drained, and then run `flotilla rebalance apply`."
     }
 }
 

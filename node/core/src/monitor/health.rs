@@ -1,17 +1,21 @@
 //! The one judgement of the cluster's health, from what this node knows now. Only reads.
+//!
+//! A node can send heartbeats and still leave requests unanswered. All requests and waits of one check therefore run
+//! concurrently, so that the check ends within the 5 s that the command line waits for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::GroupId;
 use model::controller::{Duty, Partition, Retirements};
-use tokio::time::{Instant, sleep};
+use model::{GroupId, NodeId};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Monitor;
 use super::archive::archive_findings;
 use super::finding::{Finding, MEASURED, Severity};
-use crate::cluster::NodeReport;
+use super::racks::rack_findings;
+use crate::cluster::{NodeFault, NodeReport};
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
 use crate::rpc::requests::{Security, Sizes};
@@ -19,20 +23,36 @@ use crate::rpc::requests::{Security, Sizes};
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);
 const POLL: Duration = Duration::from_millis(50);
+/// Finding long transactions takes two rounds of requests. This is enough time for one of them to time out.
+const TRANSACTIONS_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 impl Monitor {
     /// The findings about nodes and partitions, the gravest first.
     pub async fn health(&self) -> Vec<Finding> {
-        let (nodes, reported) = tokio::join!(self.cluster.nodes_with_state(), self.reported_findings());
-        self.health_of(&nodes, reported).await
+        let (_, findings) = self.nodes_and_health().await;
+        findings
+    }
+
+    pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
+        let (nodes, mut reported, low_disks, mut leaderless) = tokio::join!(
+            self.cluster.nodes_with_state(),
+            Box::pin(self.reported_findings()),
+            self.low_disks(),
+            self.leaderless_after_elections()
+        );
+        reported.extend(low_disks);
+        leaderless.retain(|group| self.is_still_leaderless(*group));
+
+        let findings = self.judge(&nodes, &leaderless, reported);
+        (nodes, findings)
     }
 
     /// Asks every node for what only that node knows: its bounds, its open transactions, its certificate, and its
     /// part in the archive.
-    pub(super) async fn reported_findings(&self) -> Vec<Finding> {
+    async fn reported_findings(&self) -> Vec<Finding> {
         let (reached, long, reports, archive) = tokio::join!(
             self.queues.delivery().reports().reached_bounds(),
-            Box::pin(self.long_transactions()),
+            timeout(TRANSACTIONS_TIMEOUT, Box::pin(self.long_transactions())),
             self.ask_each(Security {}),
             Box::pin(self.archiver.status())
         );
@@ -40,27 +60,34 @@ impl Monitor {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
         });
         let bounds = reached.into_iter().map(Finding::of_bound);
-        let long = long.into_iter().map(|held| Finding::LongTransaction { held });
+        let long = long.unwrap_or_default().into_iter().map(|held| Finding::LongTransaction { held });
         faults.chain(bounds).chain(long).chain(archive_findings(&archive)).collect()
     }
 
-    pub(super) async fn health_of(&self, nodes: &[NodeReport], reported: Vec<Finding>) -> Vec<Finding> {
+    async fn low_disks(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for node in self.disk_alarms() {
+            findings.push(async move {
+                let sizes = self.ask(node, Sizes {}).await.unwrap_or_default();
+                Finding::DiskLow { node: node.0, advice: self.disk_advice(node, sizes) }
+            });
+        }
+        join_all(findings).await
+    }
+
+    async fn leaderless_after_elections(&self) -> Vec<GroupId> {
         let mut leaderless = self.leaderless();
-        let until = Instant::now() + if nodes.is_empty() { Duration::ZERO } else { ELECTION };
+        let until = Instant::now() + if self.image().nodes.is_empty() { Duration::ZERO } else { ELECTION };
         while Instant::now() < until && leaderless.iter().any(|group| !self.is_majority_down(*group)) {
             sleep(POLL).await;
-            let exists = |group: GroupId| !group.is_partition() || self.image().placed(group).is_some();
-            leaderless.retain(|group| exists(*group) && self.leader(*group).node.is_none());
+            leaderless.retain(|group| self.is_still_leaderless(*group));
         }
+        leaderless
+    }
 
-        let advised = self.judge(nodes, &leaderless, reported).into_iter().map(async |mut finding| {
-            if let Finding::DiskLow { node, advice } = &mut finding {
-                let node = model::NodeId(*node);
-                *advice = self.disk_advice(node, self.ask(node, Sizes {}).await.unwrap_or_default());
-            }
-            finding
-        });
-        join_all(advised).await
+    fn is_still_leaderless(&self, group: GroupId) -> bool {
+        let exists = !group.is_partition() || self.image().placed(group).is_some();
+        exists && self.leader(group).node.is_none()
     }
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
@@ -79,6 +106,7 @@ impl Monitor {
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         reported.extend(archive_findings(&archive));
+        reported.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });
         }
@@ -124,9 +152,9 @@ impl Monitor {
         if let count @ 1.. = leaderless.iter().filter(|group| group.is_partition()).count() {
             findings.push(Finding::Leaderless { partitions: count as u64 });
         }
-        findings.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
 
         self.judge_nodes(nodes, &mut findings);
+        add_faults(&mut findings, self.node_id(), self.node_faults(nodes));
         self.judge_clocks(&mut findings);
         self.judge_replicas(nodes.len(), &mut findings);
         if self.cluster.access().switches().is_lenient() {
@@ -180,6 +208,12 @@ impl Monitor {
         }
     }
 
+    /// The faults in the verdicts of this node and of all other running nodes.
+    fn node_faults(&self, nodes: &[NodeReport]) -> BTreeMap<NodeId, NodeFault> {
+        let running = nodes.iter().map(|report| report.id).filter(|node| !self.cluster.is_absent(*node));
+        running.chain([self.node_id()]).filter_map(|node| Some((node, self.verdicts().of(node).fault?))).collect()
+    }
+
     fn judge_clocks(&self, findings: &mut Vec<Finding>) {
         findings.extend(self.clock().faults(self.node_id()).into_iter().map(|fault| match fault {
             ClockFault::Wrong { node, ahead_ms } => {
@@ -207,5 +241,55 @@ impl Monitor {
         if !topics.is_empty() && nodes > 1 {
             findings.push(Finding::OneReplica { topics });
         }
+
+        let voter_sets = self.router.controller().map(|group| group.metrics().voter_sets).unwrap_or_default();
+        let voters: Vec<NodeId> = voter_sets.first().into_iter().flatten().map(|voter| voter.node()).collect();
+        findings.extend(rack_findings(&image, &voters));
+    }
+}
+
+/// Adds a finding for each fault, and avoids reporting one cause twice. `me` is the responding node.
+fn add_faults(findings: &mut Vec<Finding>, me: NodeId, faults: BTreeMap<NodeId, NodeFault>) {
+    let has_no_majority = findings.iter().any(|finding| matches!(finding, Finding::NoMajority { .. }));
+    for (NodeId(node), fault) in faults {
+        // An isolated node cannot tell whether it has failed or the others have. `NoMajority` covers both cases.
+        if fault == NodeFault::Isolated && node == me.0 && has_no_majority {
+            continue;
+        }
+        if fault == NodeFault::LargePacketsDropped {
+            findings.retain(|finding| !matches!(finding, Finding::LinkCut { nodes } if nodes.contains(&node)));
+        }
+
+        if fault.is_failure() {
+            findings.push(Finding::NodeFailed { node, fault });
+        } else {
+            findings.push(Finding::NodeSlow { node, fault });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The kinds that node 1 reports when `node` has a fault in addition to the finding `known`.
+    fn kinds(known: &Finding, node: u32, fault: NodeFault) -> Vec<&'static str> {
+        let mut findings = vec![known.clone()];
+        add_faults(&mut findings, NodeId(1), BTreeMap::from([(NodeId(node), fault)]));
+        assert!(findings.iter().all(|finding| MEASURED.contains(&finding.kind())));
+        findings.iter().map(|finding| finding.kind().name).collect()
+    }
+
+    #[test]
+    fn each_fault_is_reported_once() {
+        let minority = Finding::NoMajority { missing: vec![2, 3] };
+        assert_eq!(kinds(&minority, 1, NodeFault::Isolated), ["no_majority"]);
+        assert_eq!(kinds(&minority, 1, NodeFault::DiskHung), ["no_majority", "node_failed"]);
+
+        let cut = Finding::LinkCut { nodes: [2, 3] };
+        assert_eq!(kinds(&cut, 1, NodeFault::Isolated), ["link_cut", "node_failed"]);
+        assert_eq!(kinds(&cut, 3, NodeFault::LargePacketsDropped), ["node_failed"]);
+        assert_eq!(kinds(&cut, 4, NodeFault::LargePacketsDropped), ["link_cut", "node_failed"]);
+        assert_eq!(kinds(&cut, 3, NodeFault::Starved), ["link_cut", "node_slow"]);
     }
 }

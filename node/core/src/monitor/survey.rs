@@ -27,14 +27,9 @@ impl Monitor {
     /// Covers the consumers that the caller may see.
     pub fn survey<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Survey> {
         Box::pin(async move {
-            let (nodes, consumers, routes, reported) = tokio::join!(
-                self.cluster.nodes_with_state(),
-                self.consumers(caller, None),
-                self.queues.dead_letter_routes(),
-                self.reported_findings(),
-            );
+            let ((nodes, findings), consumers, routes) =
+                tokio::join!(self.nodes_and_health(), self.consumers(caller, None), self.queues.dead_letter_routes());
 
-            let findings = self.health_of(&nodes, reported).await;
             let dead_letter_queues: BTreeSet<_> = routes.iter().map(|route| ChartTarget::Queue(route.target)).collect();
             let backlogs = backlogs(&consumers.rows, &dead_letter_queues);
             Survey { nodes, consumers, findings, backlogs }
