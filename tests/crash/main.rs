@@ -9,6 +9,7 @@ mod faults;
 mod few_files;
 mod full_disk;
 mod nats;
+mod outage;
 mod power;
 mod queues;
 mod small_disk;

@@ -1,7 +1,8 @@
 //! One client connection: its frames go to its channels, what they put into the output goes to the client.
 //! Owns the channels: a task each, ended with the connection. Invariant: exclusive queues are gone before the client
 //! hears that the connection is; what a client sent before it closed is carried out before close-ok; a connection that
-//! fails says why with connection.close, and waits a moment for the answer.
+//! fails says why with connection.close, and waits a moment for the answer. A node that is out of service closes
+//! the connection without waiting for commands or deletions.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -159,8 +160,21 @@ struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// Serves until the connection ends, and lets its channels finish.
+    /// Serves until the connection ends or the node goes out of service.
     async fn run(mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
+        let watch = self.registered.outage().clone();
+        let outage = tokio::select! {
+            biased;
+            outage = watch.begun() => outage,
+            end = self.converse(alarm, stop) => return end,
+        };
+        // Nothing can commit, so the channels are not awaited. The exclusive queues are deleted in the background.
+        self.tasks.shutdown().await;
+        failure!(ConnectionForced, "{outage}").into()
+    }
+
+    /// Serves until the connection ends, and lets its channels finish.
+    async fn converse(&mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
         let closed = self.registered.closed();
         let session = self.session.clone();
         let access = &session.rooms().access;
@@ -245,7 +259,8 @@ impl Connection<'_> {
         }
         let number = frame.channel;
         let Some(slot) = self.channels.get_mut(&number) else { return self.open(frame) };
-        let Some(command) = slot.assembly.take(frame, &mut self.memory).await? else { return Ok(()) };
+        let received = self.input.received();
+        let Some(command) = slot.assembly.take(frame, received, &mut self.memory).await? else { return Ok(()) };
         self.memory.transacts |= matches!(command.method, Method::Tx(_));
         let is_last = match &command.method {
             Method::Channel(channel::Method::Open(_)) => {

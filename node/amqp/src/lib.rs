@@ -72,7 +72,7 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
     let orphans = Arc::new(Semaphore::new(rooms.config().limits.request_memory_bytes / ORPHANS_PART));
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone() };
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone(), needs_log: true };
     let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
@@ -98,11 +98,30 @@ async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
 /// node stops are deleted at its next start.
 async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
     while let Some(queue) = queues.recv().await {
-        while let Err(error) = rooms.queues.delete_owned(&queue).await {
-            tracing::debug!(queue = queue.name, %error, "cannot delete an orphaned exclusive queue; retrying");
+        while !Box::pin(delete_orphan(rooms, &queue)).await {
             tokio::time::sleep(CLEAN_UP_AGAIN).await;
         }
     }
+}
+
+/// Returns whether the exclusive queue is gone.
+async fn delete_orphan(rooms: &Rooms, queue: &Arc<Queue>) -> bool {
+    // A deletion identifies a queue by its name and topic. If the topic outlives the queue, the client may have
+    // declared a queue with the same identity through another node.
+    if !queue.made_topic {
+        if !rooms.check_image_anew().await {
+            return false;
+        }
+        if rooms.image().queue_of_topic(queue.topic).is_none_or(|now| now.spec.exclusive != queue.spec.exclusive) {
+            return true;
+        }
+    }
+
+    let deleted = rooms.queues.delete_owned(queue).await;
+    if let Err(error) = &deleted {
+        tracing::debug!(queue = queue.name, %error, "cannot delete an orphaned exclusive queue; retrying");
+    }
+    deleted.is_ok()
 }
 
 /// What all connections of a node share.

@@ -129,8 +129,19 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     let warnings = loaded.warnings();
     let mut settings = loaded.settings;
     settings.read_secret_files()?;
-    let Settings { mut node, security, redis, nats, kafka_extra, archive, log_format, log_level, workers, .. } =
-        settings;
+    let Settings {
+        mut node,
+        security,
+        redis,
+        nats,
+        kafka_extra,
+        archive,
+        on_failure,
+        log_format,
+        log_level,
+        workers,
+        ..
+    } = settings;
     telemetry::start(log_format, &log_level);
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -145,7 +156,7 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
             tracing::info!(reason, "stopping");
             stopper.stop();
         });
-        let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive };
+        let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive, on_failure };
         let result = Box::pin(serve(node, extras, doors, &stop)).await;
         watch.abort();
         result

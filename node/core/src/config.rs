@@ -92,6 +92,7 @@ pub struct Extras {
     /// The Kafka listeners beside [`Listeners::kafka`].
     pub kafka_extra: Vec<ExtraListener>,
     pub archive: ArchiveConfig,
+    pub on_failure: OnFailure,
 }
 
 impl Extras {
@@ -115,6 +116,19 @@ impl Extras {
 impl From<Security> for Extras {
     fn from(security: Security) -> Self {
         Self { security, ..Self::default() }
+    }
+}
+
+/// What a node does while it is out of service.
+#[derive(Clone, Copy, Debug)]
+pub struct OnFailure {
+    /// Close the client connections that depend on a replicated log, and reject new Kafka and AMQP connections.
+    pub disconnect_clients: bool,
+}
+
+impl Default for OnFailure {
+    fn default() -> Self {
+        Self { disconnect_clients: true }
     }
 }
 

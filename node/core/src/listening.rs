@@ -7,6 +7,9 @@
 //! bytes and throttled time also count toward its user's metrics (`cluster::tally`). `write_buffer` holds the output
 //! that is waiting to be sent to a client.
 //!
+//! While the node is out of service, the listener drops the connections that have used a replicated log, and resets new
+//! connections of the protocols that cannot work without one (`cluster::outage`).
+//!
 //! # Memory and fairness
 //! A connection reserves memory from the node's budget before it reads a request (`budget`). The budget also keeps bulk
 //! writers from delaying small writes (ADR 035). Every replica reports its writes to `raft::fairness`. While some logs
@@ -21,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, RegisteredConnection};
+use crate::cluster::{Cluster, OutageWatch, RegisteredConnection};
 use crate::metrics::ListenerLabel;
 use crate::seams::{Listener, Stop, Stream};
 
@@ -41,6 +44,8 @@ pub struct ClientListener {
     pub label: ListenerLabel,
     /// Provides the node's membership, its metrics and the connection limit.
     pub cluster: Cluster,
+    /// Whether every client needs a replicated log, so that a node that is out of service rejects new connections.
+    pub needs_log: bool,
 }
 
 impl ClientListener {
@@ -73,15 +78,20 @@ impl ClientListener {
                     Ok(mut stream) => {
                         let Some(delay) = self.accept_delay(&mut stream, &refusals) else { continue };
                         let (registered, closed) = self.cluster.register_connection(self.label, &mut stream);
-                        if let Some(place) = self.cluster.place_for_client() {
+                        let outage = registered.outage().clone();
+                        if self.needs_log && outage.current().is_some() {
+                            // Clients try their next address after a reset. An orderly close can mean a failed login.
+                            self.cluster.metrics().connections_refused.get_or_create(&self.label).inc();
+                            stream.reset();
+                        } else if let Some(place) = self.cluster.place_for_client() {
                             let connection = connection(stream, registered);
-                            connections.spawn(self.admit(&stop, place, delay, closed, connection));
+                            connections.spawn(self.admit(&stop, place, delay, closed, outage, connection));
                         } else {
                             self.note_refusal(&refusals);
                             if let Some(place) = refusals.place()
                                 && let Some(refusal) = refusal(stream, registered)
                             {
-                                connections.spawn(self.admit(&stop, place, Duration::ZERO, closed, refusal));
+                                connections.spawn(self.admit(&stop, place, Duration::ZERO, closed, outage, refusal));
                             }
                         }
                     }
@@ -130,10 +140,12 @@ impl ClientListener {
         place: OwnedSemaphorePermit,
         delay: Duration,
         closed: oneshot::Receiver<String>,
+        outage: OutageWatch,
         connection: F,
     ) -> impl Future<Output = ()> + use<F> {
         let access = self.cluster.access().clone();
         let stop = stop.clone();
+        let needs_log = self.needs_log;
         async move {
             let _place = place;
             if !delay.is_zero() {
@@ -142,11 +154,13 @@ impl ClientListener {
             let joined = tokio::select! {
                 joined = access.await_membership() => joined.is_ok(),
                 () = stop.stopped() => false,
+                _ = outage.begun(), if needs_log => false,
             };
             if joined {
                 tokio::select! {
                     biased;
                     Ok(_why) = closed => {}
+                    () = outage.must_drop() => {}
                     () = connection => {}
                 }
             }

@@ -97,8 +97,9 @@ impl Drop for Host {
 
 /// The node's thread.
 fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>) -> Result<()> {
-    let Settings { node: config, security, redis, nats, kafka_extra, archive, workers, .. } = plan.settings.clone();
-    let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive };
+    let Settings { node: config, security, redis, nats, kafka_extra, archive, on_failure, workers, .. } =
+        plan.settings.clone();
+    let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive, on_failure };
     let data = config.data.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(workers as usize).thread_name("flotilla").enable_all();

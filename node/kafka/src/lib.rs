@@ -76,8 +76,9 @@ pub fn door(context: DoorContext) -> Task {
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let shared = Arc::new(Shared::new(rooms.clone(), budget));
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster };
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster, needs_log: true };
     let connection = |mut stream: Stream, registered: RegisteredConnection| {
+        let _dropped_by_the_listener = registered.outage().note_log_use();
         let client = Client::new(&shared.rooms, &mut stream, &registered);
         connection::serve(stream, registered, shared.clone(), Arc::new(client), stop.clone())
     };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::controller::{Image, Partition, Topic};
 use model::{GroupId, NodeId};
 use node_core::base::Leader;
+use node_core::cluster::is_withdrawn;
 use wire::kafka::ErrorCode;
 
 use super::Call;
@@ -42,14 +43,15 @@ pub(super) struct PartitionView {
 /// Whether a node is left out of the brokers. A node that is only silent stays for some seconds, since clients drop
 /// their connection to a broker that leaves, and a consumer of librdkafka may then wait for its metadata for ever.
 pub(super) fn is_fenced(call: &Call, node: NodeId) -> bool {
-    !call.rooms().is_alive_or_paused(node)
+    !call.rooms().is_alive_or_paused(node) || is_withdrawn(call.rooms(), node)
 }
 
 /// The view of this moment.
 pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
     let rooms = call.rooms();
     let image = rooms.image();
-    let alive = image.nodes.keys().copied().filter(|node| rooms.is_presumed_alive(*node)).collect();
+    let serves = |node: &NodeId| rooms.is_presumed_alive(*node) && !is_withdrawn(rooms, *node);
+    let alive = image.nodes.keys().copied().filter(serves).collect();
     let mut unreachable = BTreeSet::new();
     if let Some(extra) = &call.client.extra_listener {
         let name = extra.registered_name();

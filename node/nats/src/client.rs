@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::SubjectStream;
-use node_core::access::Throttle;
+use node_core::cluster::{OutageWatch, RegisteredConnection};
 use node_core::delivery::Delivery;
 use node_core::listening::WriteBuffer;
 use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
@@ -34,6 +34,9 @@ pub struct Client {
     pub options: Options,
     pub output: Arc<WriteBuffer>,
     pub quota: Quota,
+    /// An outage drops a JetStream client without an error line, since an unknown error stops clients from
+    /// reconnecting.
+    pub outage: OutageWatch,
     pub turns: Semaphore,
     pub order: SendOrder,
     /// The places for its pulls and pushes.
@@ -51,13 +54,19 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(shared: Arc<Shared>, session: SubjectSession, options: Options, throttle: Throttle) -> Self {
+    pub fn new(
+        shared: Arc<Shared>,
+        session: SubjectSession,
+        options: Options,
+        registered: &RegisteredConnection,
+    ) -> Self {
         Self {
             output: Arc::new(WriteBuffer::closing(shared.budget.clone())),
             shared,
             session,
             options,
-            quota: Quota::new(throttle),
+            quota: Quota::new(registered.throttle().clone()),
+            outage: registered.outage().clone(),
             turns: Semaphore::new(TURNS_MAX),
             order: SendOrder::default(),
             flows: Arc::new(Semaphore::new(FLOWS_MAX)),

@@ -1,5 +1,6 @@
 //! One client connection: reading, its jobs and writing, side by side in one task.
 //! Invariant: the publishes and acknowledgements that a client has sent are carried out although it closes at once.
+//! Only an outage of the node cuts that short.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ async fn converse(
     let LoggedIn { stream, session, options, greeting, told } = logged_in;
     let _visit = session.access().visit_as(&session.caller, &options.user, &options.pass);
     let closed = registered.closed();
-    let client = Client::new(shared, session, options, registered.throttle().clone());
+    let client = Client::new(shared, session, options, registered);
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (jobs, begun) = mpsc::unbounded_channel();
     let (has_answered, answered) = tokio::sync::oneshot::channel();

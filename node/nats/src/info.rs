@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use model::NodeId;
-use node_core::cluster::{Cluster, ListenerKind};
+use node_core::cluster::{Cluster, ListenerKind, is_withdrawn};
 use node_core::subjects::{NATS_VERSION, server_name};
 use serde_json::json;
 use tokio::time::sleep;
@@ -16,7 +16,7 @@ const CHECK: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situation {
-    /// The living nodes that take NATS clients and are not drained.
+    /// The living nodes that take NATS clients and are neither drained nor out of service.
     pub serving: Vec<NodeId>,
     /// This node is drained or stops, so its clients should move.
     pub is_leaving: bool,
@@ -27,8 +27,8 @@ impl Situation {
         let image = cluster.image();
         let listening = image.nodes.values().filter(|node| node.listeners.contains_key(ListenerKind::Nats.name()));
         let is_leaving = |node| image.duty(node).is_some() || (node == cluster.node_id() && cluster.is_stopping());
-        let serving =
-            listening.map(|node| node.id).filter(|node| cluster.is_presumed_alive(*node) && !is_leaving(*node));
+        let living = listening.map(|node| node.id).filter(|node| cluster.is_presumed_alive(*node));
+        let serving = living.filter(|node| !is_leaving(*node) && !is_withdrawn(cluster, *node));
         Self { serving: serving.collect(), is_leaving: is_leaving(cluster.node_id()) }
     }
 }

@@ -227,7 +227,9 @@ impl<'a> Input<'a> {
         match event {
             Event::Ended(sid) => self.end_if_over(&sid),
             Event::Offered(sid, source, place) => {
-                if let Some((subscriber, subscription)) = self.subscriptions.get(&sid) {
+                if let Some((subscriber, subscription)) = self.subscriptions.get(&sid)
+                    && self.client.outage.note_log_use().is_ok()
+                {
                     let pushing = push::run(self.client, subscriber.clone(), subscription.id, source);
                     self.begin(pushing.map(move |()| drop(place)));
                 }
@@ -269,6 +271,10 @@ impl<'a> Input<'a> {
             client.no_responders(&inbox, subject);
         }
 
+        // A publisher that expects no PubAck is a core NATS client, even if a stream stores its subject.
+        if published.stream.is_some() && !reply.is_empty() && client.outage.note_log_use().is_err() {
+            return Ok(());
+        }
         if published.stream.is_some() || published.copies.is_some() {
             let held = self.hold(message.bytes()).await;
             let stored =
@@ -289,6 +295,10 @@ impl<'a> Input<'a> {
     /// Takes a message for the node itself.
     async fn request(&mut self, message: Message<'_>, inbox: Option<ReplyInbox>) {
         let client = self.client;
+        if client.outage.note_log_use().is_err() {
+            return;
+        }
+
         let Message { subject, payload, .. } = message;
         client.session.show(message);
         if let Some(names) = subject.strip_prefix("$JS.FC.") {

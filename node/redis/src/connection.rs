@@ -1,6 +1,7 @@
 //! One client connection: reading, running commands and writing, side by side in one task.
 //! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read
-//! or a take that the client has given up on. Only a revocation, a failed write or an operator cuts that short.
+//! or a take that the client has given up on. Only a revocation, a failed write, an operator or an outage of the node
+//! cuts that short.
 use std::sync::Arc;
 
 use node_core::cluster::RegisteredConnection;

@@ -12,6 +12,8 @@ use crate::support::node::{start_three_with_extras, start_with_doors};
 async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() {
     let mut extras = Extras::default();
     extras.nats.bind = Some(([127, 0, 0, 1], 0).into());
+    // On a slow machine, the node would otherwise disconnect the publisher before the test ends.
+    extras.on_failure.disconnect_clients = false;
     let mut nodes = start_three_with_extras(&extras, |_| {}).await;
     let address = nodes[0].running.nats_address().unwrap();
     let [mut publisher, mut listener] = [(); 2].map(|()| Nats::anonymous(address).unwrap());

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::channels::{ChannelList, ListedChannel};
+use super::outage::OutageWatch;
 use super::tally::Tally;
 use crate::access::{Caller, Throttle};
 use crate::log_limit::LogLimit;
@@ -102,6 +103,7 @@ pub struct RegisteredConnection {
     cluster: Cluster,
     number: u64,
     throttle: Throttle,
+    outage: OutageWatch,
 }
 
 impl RegisteredConnection {
@@ -113,6 +115,10 @@ impl RegisteredConnection {
     /// Follows the connection's login and name.
     pub fn throttle(&self) -> &Throttle {
         &self.throttle
+    }
+
+    pub fn outage(&self) -> &OutageWatch {
+        &self.outage
     }
 
     /// `None` once the node has closed the connection.
@@ -304,7 +310,8 @@ impl Cluster {
 
         let number = self.0.connections.last.fetch_add(1, Ordering::Relaxed) + 1;
         self.0.connections.open.lock().insert(number, open);
-        (RegisteredConnection { cluster: self.clone(), number, throttle }, closed)
+        let outage = OutageWatch::new(self.verdicts().watch(), stream.is_in_process());
+        (RegisteredConnection { cluster: self.clone(), number, throttle, outage }, closed)
     }
 
     /// Moves the start of the rates forward, and updates the users' metrics. Call it about once a second.

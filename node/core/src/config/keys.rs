@@ -51,6 +51,9 @@ keys! {
     "cluster.three_replicas_for_two" node.raft.three_replicas_for_two:
         "Create topics with three replicas when a replication factor of 2 is requested. If the cluster config \
          three.replicas.for.two.enable is set, it overrides this setting.";
+    "cluster.disconnect_clients_on_failure" on_failure.disconnect_clients:
+        "While this node is out of service, close the client connections that depend on a replicated log, and reject \
+         new Kafka and AMQP connections, so that clients move to another node.";
     "data" node.data: "Data directory, which contains all of this node's data.";
     "rack" node.rack: "Rack or availability zone of this node. The replicas of a partition are spread across racks.";
     "seeds" node.seeds: "Peer addresses (host:port) that this node uses to discover the cluster.";

@@ -8,7 +8,8 @@ use super::kafka_extra::KafkaExtra;
 use super::text;
 use super::units::LogFormat;
 use super::{
-    Amqp, ArchiveConfig, AutoCreate, Config, Limits, Listener, Listeners, Nats, Raft, Redis, Secret, Security, Storage,
+    Amqp, ArchiveConfig, AutoCreate, Config, Limits, Listener, Listeners, Nats, OnFailure, Raft, Redis, Secret,
+    Security, Storage,
 };
 
 /// Everything that can be set.
@@ -20,6 +21,7 @@ pub struct Settings {
     pub nats: Nats,
     pub kafka_extra: KafkaExtra,
     pub archive: ArchiveConfig,
+    pub on_failure: OnFailure,
     /// Files that hold `cluster.secret` and `admin.token`.
     pub secret_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
@@ -60,6 +62,7 @@ impl Default for Settings {
             nats: Nats::default(),
             kafka_extra: KafkaExtra::default(),
             archive: ArchiveConfig::default(),
+            on_failure: OnFailure::default(),
             secret_file: None,
             token_file: None,
             log_format: LogFormat::Human,

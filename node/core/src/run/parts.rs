@@ -12,7 +12,7 @@ use crate::access::Access;
 use crate::actors::OPENINGS;
 use crate::base::{Base, Context, Membership};
 use crate::cluster::bootstrap::Bootstrap;
-use crate::config::{Config, Extras, hosts_of};
+use crate::config::{Config, Extras, OnFailure, hosts_of};
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::peer::clock::SharedClock;
@@ -41,6 +41,7 @@ pub(super) struct Parts {
     /// Says why the store takes no more writes.
     pub closed: watch::Receiver<Option<storage::Closed>>,
     pub membership: watch::Sender<Membership>,
+    pub on_failure: OnFailure,
 }
 
 pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error> {
@@ -143,5 +144,5 @@ pub(super) fn build_rooms(
     let bootstrap =
         Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);
     bootstrap.attach(rooms.cluster.clone());
-    Ok(Parts { rooms, context, bootstrap, engine, closed, membership })
+    Ok(Parts { rooms, context, bootstrap, engine, closed, membership, on_failure: extras.on_failure })
 }

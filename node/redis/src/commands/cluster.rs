@@ -18,7 +18,13 @@ fn all(client: &Client) -> Vec<Shard> {
     let image = client.shared.image();
     let living = image.nodes.keys().copied().filter(|node| client.shared.is_presumed_alive(*node));
     let address = |node| Some((node, client.shared.rooms.cluster.node_address(node, ListenerKind::Redis, client.via)?));
-    let nodes: Vec<_> = living.filter_map(address).collect();
+    let mut nodes: Vec<_> = living.filter_map(address).collect();
+
+    // A cluster client keeps returning to the owner of a slot, so a node that disconnects its clients gets no slots.
+    let serves = |node: NodeId| !client.shared.verdicts().of(node).disconnects_clients;
+    if nodes.iter().any(|(node, _)| serves(*node)) {
+        nodes.retain(|(node, _)| serves(*node));
+    }
 
     let count = nodes.len();
     let first_slot = |index: usize| index * usize::from(SLOTS) / count;

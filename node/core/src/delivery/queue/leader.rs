@@ -313,7 +313,10 @@ impl Leader {
 
         let router = &self.log.context.router;
         let boot = |node| if node == me { Some(0) } else { router.hears(node) };
-        for node in self.deliveries.check_gateways(boot, |node| router.liveness(node) == Liveness::Ended) {
+        let mut dropped = self.deliveries.check_gateways(boot, |node| router.liveness(node) == Liveness::Ended);
+        let disconnects_clients = |node| node != me && router.verdicts().of(node).disconnects_clients;
+        dropped.extend(self.deliveries.check_outages(disconnects_clients));
+        for node in dropped {
             tracing::warn!(
                 queue = self.log.queue.name,
                 node = node.0,

@@ -16,6 +16,8 @@ pub(super) struct SilentNodes {
     taken: OffsetSet,
     /// The offsets in `taken` that have been redelivered.
     given: OffsetSet,
+    /// The nodes whose gateway has been dropped during their current outage.
+    pub(super) in_outage: BTreeSet<NodeId>,
 }
 
 impl SilentNodes {
@@ -46,7 +48,8 @@ impl SilentNodes {
     /// when the last node has returned.
     pub(super) fn mark_back(&mut self, node: NodeId) {
         if self.nodes.remove(&node) && self.nodes.is_empty() {
-            *self = Self::default();
+            self.taken = OffsetSet::default();
+            self.given = OffsetSet::default();
         }
     }
 }

@@ -337,6 +337,22 @@ fn a_gateway_that_stands_still_for_seconds_keeps_what_its_consumers_hold() {
 }
 
 #[test]
+fn a_gateway_that_disconnects_its_clients_is_dropped_once_per_outage() {
+    let cursor = published(1);
+    let mut deliveries = Deliveries::new(0, &Arguments::default());
+    sync_consumers(&mut deliveries, &cursor, THERE, 1, &[consumer(1, 1)]);
+    sync_consumers(&mut deliveries, &cursor, HERE, 1, &[consumer(1, 1)]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(2, 1, 0, false)]);
+    assert_eq!(deliveries.check_outages(|node| node == THERE), [THERE]);
+    assert_eq!(leaves(&mut deliveries, &cursor), [(1, 1, 0, true)]);
+
+    sync_consumers(&mut deliveries, &cursor, THERE, 2, &[consumer(2, 1)]);
+    assert_eq!(deliveries.check_outages(|node| node == THERE), [], "an in-process consumer has attached again");
+    assert_eq!(deliveries.check_outages(|_| false), []);
+    assert_eq!(deliveries.check_outages(|node| node == THERE), [THERE]);
+}
+
+#[test]
 fn a_returning_gateway_learns_which_of_its_consumers_lost_messages() {
     let cursor = published(3);
     let mut deliveries = Deliveries::new(0, &Arguments::default());

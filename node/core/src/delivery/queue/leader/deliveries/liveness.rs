@@ -51,6 +51,20 @@ impl Deliveries {
         silent
     }
 
+    /// Drops and returns the gateways whose nodes have disconnected their clients. Such a node may still send
+    /// heartbeats, but be unable to report that its consumers have left. A gateway is dropped only once per outage,
+    /// because its in-process consumers may attach again.
+    pub fn check_outages(&mut self, disconnects_clients: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let in_outage = &mut self.silent_nodes.in_outage;
+        in_outage.retain(|node| disconnects_clients(*node));
+        let mut dropped: Vec<NodeId> = self.gateways.keys().copied().collect();
+        dropped.retain(|node| disconnects_clients(*node) && in_outage.insert(*node));
+        for node in &dropped {
+            self.mark_silent(*node);
+        }
+        dropped
+    }
+
     /// Drops an unresponsive gateway and frees its messages, but remembers their offsets in case the node returns.
     fn mark_silent(&mut self, node: NodeId) {
         let consumers = self.gateways.get(&node).into_iter().flat_map(|gateway| gateway.consumers.values());
