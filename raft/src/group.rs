@@ -187,7 +187,8 @@ impl Group {
     /// payload, once it is applied here or lost. Dropping the future does not cancel the proposal.
     ///
     /// A sleeping or newly elected leader first has to reach a quorum, and appends only when the future is polled. A
-    /// caller that needs the order of its calls awaits [`Group::wake`] first.
+    /// caller that needs the order of its calls awaits [`Group::wake`] first. A coordinator whose lease has expired
+    /// waits for a quorum in the same way, so it must make one call at a time.
     ///
     /// A payload above the cluster's storage level is refused, and the others go on without it.
     pub fn propose(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
@@ -215,13 +216,17 @@ impl Group {
     }
 
     fn propose_allowed(&self, payloads: Vec<Payload>) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
-        if self.sleep_state().note_proposal() || !self.inner.status.borrow().is_leader {
+        // With long round trips, the lease can expire between two heartbeats. A rejected proposal would make a
+        // coordinator's clients look for another coordinator, so the leader renews its lease first.
+        let needs_lease = self.kind() == Kind::Coordinator && self.can_propose() && !self.has_lease();
+        if (self.sleep_state().note_proposal() && !needs_lease) || !self.inner.status.borrow().is_leader {
             return self.propose_now(payloads);
         }
         let group = self.clone();
         let count = payloads.len();
         async move {
-            match group.wake().await {
+            let confirmed = if needs_lease { group.linearize().await.map(drop) } else { group.wake().await };
+            match confirmed {
                 Ok(()) => group.propose_now(payloads).await,
                 Err(error) => vec![Err(error); count],
             }

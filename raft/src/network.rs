@@ -21,9 +21,7 @@ use openraft::raft::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::published::Published;
-use crate::settings::{
-    APPEND_DEADLINE, FRAMES_IN_FLIGHT, HEARTBEAT_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE,
-};
+use crate::settings::{FRAMES_IN_FLIGHT, HEARTBEAT_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
 use crate::sleep::state::SleepState;
 use crate::throttle::Throttle;
 use crate::types::{Ballot, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
@@ -123,10 +121,12 @@ impl Peer {
     fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> impl Future<Output = AppendResult> + Send + 'static {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let in_flight = (self.appends == Lane::Append).then(|| self.window.begin_append(wire::entry_bytes(&request)));
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
-        let timeout = if self.appends == Lane::Control { HEARTBEAT_TIMEOUT } else { APPEND_DEADLINE };
+        let timeout = in_flight.as_ref().map_or(HEARTBEAT_TIMEOUT, |append| append.timeout);
         let sent = self.send(self.appends, RPCTypes::AppendEntries, timeout, Call::Append(head), body);
         async move {
+            let _until_answered = in_flight;
             let answer = match sent.await {
                 Err(_) if planted::is(Bug::CommitWithoutQuorum) => Answer::Appended,
                 answer => answer?,
@@ -158,7 +158,7 @@ impl Peer {
     }
 
     async fn ask_vote(&self, call: Call, option: RPCOption) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let until = tokio::time::Instant::now() + option.soft_ttl();
+        let until = tokio::time::Instant::now() + option.hard_ttl();
         loop {
             let left = until.saturating_duration_since(tokio::time::Instant::now());
             match self.send(Lane::Control, RPCTypes::Vote, left, call.clone(), Vec::new()).await? {
@@ -267,6 +267,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        if self.sleep_state.is_abstaining() {
+            return Err(RPCError::Network(NetworkError::from_string("the replica has resigned")));
+        }
         self.ask_vote(Call::PreVote(Candidacy::from(&request)), option).await
     }
 
@@ -306,7 +309,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             target: *request.to_node_id(),
             last: request.last_log_id().map(Position::from),
         };
-        match self.send(Lane::Control, RPCTypes::TransferLeader, option.soft_ttl(), call, Vec::new()).await? {
+        match self.send(Lane::Control, RPCTypes::TransferLeader, option.hard_ttl(), call, Vec::new()).await? {
             Answer::Transferred => Ok(Ok(())),
             Answer::NotTransferred(reason) => {
                 tracing::info!(group = %self.group, to = %self.to, reason, "the leadership transfer failed");
@@ -463,6 +466,23 @@ mod tests {
         let lease_left = crate::settings::ELECTION_MAX - crate::settings::HEARTBEAT;
         let response = tokio::time::timeout(lease_left, peer.append(request(1, false, 1))).await;
         assert!(matches!(response, Ok(Err(RPCError::Timeout(_)))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_of_an_append_allows_for_the_bytes_in_flight() {
+        let transport = Arc::<Slow>::default();
+        let windows = Arc::default();
+        let mut importer = peer(&transport, &windows, GroupId(1));
+        let other = peer(&transport, &windows, GroupId(2));
+        let small = || tokio::time::timeout(Duration::from_secs(60), other.append(request(1, true, 1)));
+
+        let mut large = send(&mut importer, 15_000_000, 1, 1).await;
+        assert!(large.next().now_or_never().is_none());
+        assert!(small().await.is_err(), "an append behind the large one keeps waiting");
+        assert!(large.next().now_or_never().is_none());
+
+        drop(large);
+        assert!(matches!(small().await, Ok(Err(RPCError::Timeout(_)))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,13 +18,15 @@ pub(crate) const ELECTION_MAX: Duration = Duration::from_millis(600);
 /// A partition's leader skips the heartbeat to a follower that has acknowledged a request sent within this time.
 const HEARTBEAT_MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// openraft sends a follower one heartbeat at a time, and waits for the response without a limit. With this timeout,
-/// the heartbeat after a lost one still renews the lease.
-pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(300);
+/// the heartbeat after a lost one still renews the lease. It is also the longest round trip at which a group works.
+pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(390);
 /// Deadline of the requests that are sent outside openraft.
 pub(crate) const RPC_DEADLINE: Duration = Duration::from_secs(2);
-/// Deadline of an append, longer than a connection may stay silent. A follower on a live connection is only slow, and
-/// repeating the append would add to its backlog.
+/// Deadline of a small append, longer than a connection may stay silent. A follower on a live connection is only slow,
+/// and repeating the append would add to its backlog.
 pub(crate) const APPEND_DEADLINE: Duration = Duration::from_secs(10);
+/// The deadline of an append grows by one second for this many bytes in flight to the follower's node, in all groups.
+pub(crate) const APPEND_BYTES_PER_SECOND_MIN: usize = 64 << 10;
 /// Deadline of a small snapshot.
 pub(crate) const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 /// The deadline grows by one second for this many bytes, to allow for a slow link. The connection itself detects a dead

@@ -60,8 +60,8 @@ pub enum TransportError {
 
 /// Carries requests to the other nodes.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `request` to the group's replica on node `to`. Requests of one lane to one node arrive in the order of
-    /// the calls of this method (not of the first polls of what it returns). The caller applies its own deadline by
+    /// Sends `request` to the group's replica on node `to`. The requests of one group on one lane arrive in the order
+    /// of the calls of this method (not of the first polls of what it returns). The caller applies its own deadline by
     /// dropping the future.
     fn call(
         &self,

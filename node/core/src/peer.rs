@@ -1,6 +1,10 @@
-//! Transports messages between nodes. A node has one listener and up to five outgoing connections, called *lanes*, to
+//! Transports messages between nodes. A node has one listener and up to six outgoing connections, called *lanes*, to
 //! each other node. Each request to bootstrap or join a cluster uses a separate connection. This module implements
 //! `raft::Transport`, and never decodes or retries Raft's messages.
+//!
+//! # Slow links
+//! The append lane and the queue lane each have a second connection for large frames, so that these do not delay the
+//! small requests of other groups (`bulk`). A connection stays open for as long as bytes move (`keepalive`, ADR 040).
 //!
 //! # Handshake
 //! Two nodes negotiate a *peer format*, the version of their protocol (ADR 016). They encrypt the connection without
@@ -16,12 +20,14 @@
 //! Heartbeats carry each node's clock, so that a majority can outvote a wrong clock (`clock`). Until a node has heard
 //! from a majority, it may know the time only as a range. It then uses the latest possible time for timestamps and the
 //! earliest for expiry, so that nothing expires early.
+mod bulk;
 pub mod clock;
 pub mod connector;
 pub mod directory;
 pub mod frame;
 pub mod heartbeat;
 pub mod hello;
+mod keepalive;
 pub mod link;
 pub mod listener;
 pub mod memory;
@@ -29,6 +35,8 @@ pub mod messages;
 mod opening;
 mod proof;
 pub mod refusal;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -60,6 +68,8 @@ use messages::{BootstrapRequest, BootstrapResponse};
 const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a starting node waits for the first heartbeat of a running node, which has to connect anew.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Makes a probe larger than a jumbo frame, so that it fails on a path that drops full-size packets.
+static PROBE_PADDING: [u8; 9 << 10] = [0; 9 << 10];
 
 /// The links to other nodes. A link is created on first use and never removed.
 pub struct Peers {
@@ -80,6 +90,7 @@ struct Pair {
     queue: OnceLock<Link>,
     snapshot: OnceLock<Link>,
     subjects: OnceLock<Link>,
+    probe: OnceLock<Link>,
 }
 
 impl Peers {
@@ -134,6 +145,7 @@ impl Peers {
                 queue: OnceLock::new(),
                 snapshot: OnceLock::new(),
                 subjects: OnceLock::new(),
+                probe: OnceLock::new(),
             })
         };
         links.entry(to).or_insert_with(make).clone()
@@ -185,8 +197,8 @@ impl Peers {
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
-    /// Sends a request about the queue in `group`. The request is queued before this returns, so calls keep their
-    /// order.
+    /// Sends a request about the queue in `group`. The request is queued before this returns, so the calls for one
+    /// group keep their order.
     pub fn queue(
         &self,
         to: NodeId,
@@ -206,6 +218,16 @@ impl Peers {
             Frame { kind: Kind::Request, service: Service::Subjects, id: 0, group: 0, head, body: vec![part] };
         let pair = self.pair(to);
         let answer = pair.subjects.get_or_init(|| self.link(to, hello::Lane::Subjects)).request(request);
+        Box::pin(async move { answer.await.map(|frame| frame.head) })
+    }
+
+    /// Sends a probe to `to`, whose format must be at least 19, and returns the result of its [`Services::probe`]. The
+    /// first call opens the connection, and probes fail as unreachable until that is up.
+    pub(crate) fn probe(&self, to: NodeId) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        let body = vec![Bytes::from_static(&PROBE_PADDING)];
+        let request = Frame { kind: Kind::Request, service: Service::Probe, id: 0, group: 0, head: Bytes::new(), body };
+        let pair = self.pair(to);
+        let answer = pair.probe.get_or_init(|| self.link(to, hello::Lane::Probe)).request(request);
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 

@@ -59,6 +59,9 @@ impl Services for Echo {
     fn subjects(&self, _: NodeId, _: node::rpc::subjects::Batch, _: &[u8]) -> node::rpc::subjects::Taken {
         node::rpc::subjects::Taken { knows_sender: true }
     }
+    fn probe(&self) -> Bytes {
+        Bytes::new()
+    }
     fn heartbeat(&self, _: NodeId, _: Heartbeat, _: Option<node::peer::messages::Outlook>) {}
     fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>> {
         Box::pin(async { Ok(BootstrapResponse::Founded) })

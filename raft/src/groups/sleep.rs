@@ -23,8 +23,8 @@ use crate::{Group, Kind, Lane};
 /// again.
 const SETTLE: Duration = Duration::from_millis(50);
 /// The leader wakes unless all live members agree within this time. Together with `SETTLE` and one heartbeat interval
-/// it is shorter than a lease.
-const ASK_DEADLINE: Duration = Duration::from_millis(250);
+/// it is shorter than the time after which a follower campaigns: a lease plus an election timeout.
+const ASK_DEADLINE: Duration = Duration::from_millis(400);
 /// How many partitions a change of the cluster view may keep awake at once. Thousands would delay the heartbeats
 /// between nodes, which would wake all partitions again, without end.
 const WOKEN_MAX: usize = 512;

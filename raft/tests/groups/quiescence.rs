@@ -53,6 +53,19 @@ async fn a_write_wakes_and_a_linearizable_read_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_group_reads_wakes_sleeps_and_changes_its_leader_with_round_trips_of_300_ms() {
+    let (cluster, leader) = sleeping().await;
+    cluster.net.lock().unwrap().latency = Duration::from_millis(150);
+    cluster.group(leader).linearize().await.unwrap();
+    wake_and_write(&cluster, leader, "two").await.unwrap();
+    cluster.check_idle(5 * SECOND).await;
+    assert_eq!(cluster.asleep(), [1, 2, 3]);
+
+    let successor = model::NodeId(1 + leader % 3);
+    cluster.group(leader).transfer_leader(successor).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_does_not_sleep_on_an_unreplicated_entry() {
     let cluster = Cluster::new(3, 3, Kind::Partition).await;
     let leader = cluster.leader().await;

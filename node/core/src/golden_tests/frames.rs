@@ -50,6 +50,8 @@ fn every_kind_and_service() {
             Ask: Service::Ask;
             Queue: Service::Queue;
             Subjects: Service::Subjects;
+            Probe: Service::Probe;
+            Placeholder: Service::Placeholder;
         });
     });
 }

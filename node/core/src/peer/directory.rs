@@ -217,6 +217,12 @@ impl Directory {
         entry.formats
     }
 
+    /// Whether the last hello of `node` came from a build without peer format `format`.
+    pub(super) fn lacks_format(&self, node: NodeId, format: u16) -> bool {
+        let formats = self.known.read().members.get(&node).and_then(|entry| entry.formats);
+        formats.is_some_and(|formats| formats.newest < format)
+    }
+
     /// The level of `storage.version` that is in force.
     pub fn storage(&self) -> i16 {
         *self.storage.borrow()

@@ -50,6 +50,10 @@ pub enum Service {
     Queue,
     /// Interests in subjects, and their messages.
     Subjects,
+    /// A padded request for the node's verdict on itself. Since peer format 19.
+    Probe,
+    /// Stands for the request with the same id on the lane's bulk connection. Since peer format 19.
+    Placeholder,
 }
 
 /// One frame.
@@ -68,10 +72,15 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// The length of the encoded frame, without the length field.
+    pub(super) fn length(&self) -> usize {
+        let parts: usize = self.body.iter().map(Bytes::len).sum();
+        FIXED_BYTES + 4 * self.body.len() + self.head.len() + parts
+    }
+
     /// The frame as slices to write; the head and the small parts are copied.
     pub fn encode(self) -> Vec<Bytes> {
-        let parts: usize = self.body.iter().map(Bytes::len).sum();
-        let length = FIXED_BYTES + 4 * self.body.len() + self.head.len() + parts;
+        let length = self.length();
         let uncopied: usize = self.body.iter().map(Bytes::len).filter(|bytes| *bytes > COPIED_BYTES_MAX).sum();
         let mut copied = BytesMut::with_capacity(4 + length - uncopied);
         copied.put_u32_le(length as u32);
@@ -142,7 +151,7 @@ fn kind(byte: u8) -> io::Result<Kind> {
 
 fn service(byte: u8) -> io::Result<Service> {
     use Service::*;
-    [Raft, Control, Heartbeat, Bootstrap, Ask, Queue, Subjects]
+    [Raft, Control, Heartbeat, Bootstrap, Ask, Queue, Subjects, Probe, Placeholder]
         .into_iter()
         .find(|service| *service as u8 == byte)
         .ok_or_else(|| bad("unknown service"))

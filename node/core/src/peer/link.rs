@@ -1,8 +1,10 @@
 //! One outgoing connection to one node, of one lane: dialled for ever with backoff, requests multiplexed by id.
 //! Owns the queue of frames (bounded in bytes by `QUEUE_BYTES_MAX`) and the requests that wait for an answer.
-//! Invariant: frames leave in the order of `send`. Never retries a request: the caller knows whether that is safe.
+//! A lane with a bulk connection opens it after the main connection, and closes both if either fails.
+//! Invariant: the main connection carries the frames, or their placeholders, in the order of the calls. A link never
+//! retries a request, because only the caller knows whether that is safe.
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,14 +17,16 @@ use model::pauses::Pauses;
 use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use super::bulk::{MAIN_WINDOW_BYTES, SMALL_REQUEST_BYTES_MAX, placeholder};
 use super::connector::Connector;
 use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest};
 use super::hello::{Hello, Lane};
+use super::keepalive::{self, Activity};
 use super::refusal::RemoteError;
-use crate::seams::formats::BASELINE;
+use crate::seams::formats::{BASELINE, V19};
 use crate::seams::{Stop, Stream};
 use crate::tasks::Tasks;
 
@@ -36,8 +40,6 @@ const WRITE_BYTES: usize = 1 << 20;
 const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(500));
 /// The id of frames that want no answer; requests count from 1.
 const NOTICE: u64 = 0;
-/// A connection with pending requests is dropped if the other node neither answers nor reads for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// How a request ended without an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,12 +70,17 @@ struct State {
     format: AtomicU16,
     next_id: AtomicU64,
     queued_bytes: AtomicUsize,
+    /// The bytes that remain of `MAIN_WINDOW_BYTES`.
+    main_window: Arc<Semaphore>,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Frame, Failure>>>>,
     last_error: Mutex<String>,
 }
 
 struct Outgoing {
     id: u64,
+    group: u32,
+    /// Whether the frame takes the bulk connection, if the lane has one.
+    is_bulk: bool,
     slices: Vec<Bytes>,
     queued: Queued,
 }
@@ -121,6 +128,7 @@ impl Link {
             format: AtomicU16::new(BASELINE),
             next_id: AtomicU64::new(1),
             queued_bytes: AtomicUsize::new(0),
+            main_window: Arc::new(Semaphore::new(MAIN_WINDOW_BYTES)),
             waiting: Mutex::default(),
             last_error: Mutex::new("not connected yet".to_owned()),
         });
@@ -150,7 +158,7 @@ impl Link {
     /// Queues a frame that wants no answer; dropped when there is no connection, or too much waits for it.
     pub fn notify(&self, frame: Frame) {
         if self.is_up() && self.state.queued_bytes.load(Ordering::Relaxed) <= QUEUE_BYTES_FOR_NOTICES {
-            self.push(NOTICE, frame);
+            self.push(NOTICE, frame, false);
         }
     }
 
@@ -161,12 +169,19 @@ impl Link {
         frame.id = id;
         let (sender, receiver) = oneshot::channel();
         let state = self.state.clone();
+
+        let length = frame.length();
+        let is_small = length <= SMALL_REQUEST_BYTES_MAX;
+        let window = if is_small { None } else { state.main_window.clone().try_acquire_many_owned(length as u32).ok() };
+        let is_bulk = !is_small && window.is_none();
+
         let queued = self.admit().map(|()| {
             state.waiting.lock().insert(id, sender);
-            self.push(id, frame);
+            self.push(id, frame, is_bulk);
         });
         let forget = Forget { state, id };
         async move {
+            let _until_answered = window;
             queued?;
             receiver.await.unwrap_or_else(|_| Err(Failure::Broken(forget.state.last_error())))
         }
@@ -182,10 +197,11 @@ impl Link {
         Ok(())
     }
 
-    fn push(&self, id: u64, frame: Frame) {
+    fn push(&self, id: u64, frame: Frame, is_bulk: bool) {
+        let group = frame.group;
         let slices = frame.encode();
         let queued = Queued::new(self.state.clone(), slices.iter().map(Bytes::len).sum());
-        if self.queue.send(Outgoing { id, slices, queued }).is_err() {
+        if self.queue.send(Outgoing { id, group, is_bulk, slices, queued }).is_err() {
             self.state.waiting.lock().remove(&id);
         }
     }
@@ -204,6 +220,22 @@ impl Drop for Forget {
 }
 
 impl State {
+    async fn connect(&self, connector: &Connector, lane: Lane) -> io::Result<(Stream, Hello)> {
+        // A node that was rolled back would reject every attempt. The control lane notices when it is upgraded again.
+        if lane == Lane::Probe && connector.directory().lacks_format(self.to, V19) {
+            return Err(io::Error::other("the node's release does not support probes"));
+        }
+        let address = connector.directory().address(self.to).filter(|address| !address.is_empty());
+        let address = address.ok_or_else(|| io::Error::other("the node's address is not known"))?;
+        let met = Box::pin(connector.connect(&address, lane, Some(self.to))).await?;
+        tracing::info!(node = self.to.0, ?lane, address, "connected to a node");
+        Ok(met)
+    }
+
+    fn has_keepalives(&self) -> bool {
+        self.format.load(Ordering::Acquire) >= V19
+    }
+
     fn last_error(&self) -> String {
         self.last_error.lock().clone()
     }
@@ -234,7 +266,7 @@ impl Dialler {
     async fn run(mut self) {
         let mut pauses = BACKOFF;
         loop {
-            let connected = self.connect().await;
+            let connected = self.state.connect(&self.connector, self.state.lane).await;
             if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
                 *self.state.refused.lock() = Some(Instant::now());
             }
@@ -254,16 +286,6 @@ impl Dialler {
                 return;
             }
         }
-    }
-
-    async fn connect(&self) -> io::Result<(Stream, Hello)> {
-        let to = self.state.to;
-        let lane = self.state.lane;
-        let address = self.connector.directory().address(to).filter(|address| !address.is_empty());
-        let address = address.ok_or_else(|| io::Error::other("the node's address is not known"))?;
-        let met = self.connector.connect(&address, lane, Some(to)).await?;
-        tracing::info!(node = to.0, ?lane, address, "connected to a node");
-        Ok(met)
     }
 
     /// Waits for `pause`, and fails the requests that were queued while the connection broke. Returns false once all
@@ -289,46 +311,61 @@ impl Dialler {
         while let Ok(lost) = self.frames.try_recv() {
             self.drop_frame(&lost);
         }
-        let (reader, mut writer) = tokio::io::split(stream);
-        let alive = Alive::default();
-        let directory = self.connector.directory().clone();
-        self.state.format.store(directory.format_with(other), Ordering::Release);
-        self.state.generation.fetch_add(1, Ordering::AcqRel);
-        self.state.up.store(true, Ordering::Release);
-        let state = self.state.clone();
+        let state = &*self.state;
+        let connector = &*self.connector;
+        let format = connector.directory().format_with(other);
+        state.format.store(format, Ordering::Release);
+        state.generation.fetch_add(1, Ordering::AcqRel);
+        state.up.store(true, Ordering::Release);
+
+        let bulk_lane = state.lane.bulk(format);
+        let (to_bulk, mut bulk_frames) = mpsc::unbounded_channel();
+        let role = if bulk_lane.is_some() { Role::Main(to_bulk) } else { Role::Only };
+        let bulk = async {
+            let Some(lane) = bulk_lane else { return pending::<io::Result<()>>().await };
+            let (stream, _) = state.connect(connector, lane).await?;
+            exchange(state, stream, &mut bulk_frames, &Role::Bulk).await
+        };
         tokio::select! {
-            ended = read_answers(&state, reader, &alive) => ended,
-            ended = write_frames(&state, &mut self.frames, &mut writer, &alive) => ended,
-            ended = watch_silence(&state, &alive) => ended,
-            reason = directory.outgrown(other) => Err(io::Error::other(reason)),
+            ended = exchange(state, stream, &mut self.frames, &role) => ended,
+            ended = bulk => ended,
+            reason = connector.directory().outgrown(other) => Err(io::Error::other(reason)),
         }
     }
 }
 
-/// When the other side last gave a sign of life: an answer, or room in a full socket.
-struct Alive(Mutex<Instant>);
+/// Which of its lane's connections a connection is.
+enum Role {
+    Only,
+    /// Passes large frames to the bulk connection through this channel.
+    Main(mpsc::UnboundedSender<Outgoing>),
+    Bulk,
+}
 
-impl Default for Alive {
-    fn default() -> Self {
-        Self(Mutex::new(Instant::now()))
+/// Writes frames to one connection and reads responses from it, until it fails or falls silent.
+async fn exchange(
+    state: &State,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    frames: &mut mpsc::UnboundedReceiver<Outgoing>,
+    role: &Role,
+) -> io::Result<()> {
+    let (reader, mut writer) = tokio::io::split(stream);
+    let activity = Activity::default();
+    let expects_bytes = || state.has_keepalives() || !state.waiting.lock().is_empty();
+    tokio::select! {
+        ended = read_answers(state, activity.observe(reader)) => ended,
+        ended = write_frames(state, frames, role, &mut writer, &activity) => ended,
+        error = activity.timed_out(expects_bytes) => Err(error),
     }
 }
 
-impl Alive {
-    fn seen(&self) {
-        *self.0.lock() = Instant::now();
-    }
-
-    fn last(&self) -> Instant {
-        *self.0.lock()
-    }
-}
-
-async fn read_answers(state: &State, reader: impl AsyncRead + Unpin, alive: &Alive) -> io::Result<()> {
+async fn read_answers(state: &State, reader: impl AsyncRead + Unpin) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     while let Some(length) = read_length(&mut reader, FRAME_BYTES_MAX).await? {
+        if length == 0 && state.has_keepalives() {
+            continue;
+        }
         let frame = read_rest(&mut reader, length).await?;
-        alive.seen();
         let Some(sender) = state.waiting.lock().remove(&frame.id) else { continue };
         let answer = match frame.kind {
             Kind::Failure => Err(Failure::Refused(RemoteError::decode(&frame.head))),
@@ -342,32 +379,59 @@ async fn read_answers(state: &State, reader: impl AsyncRead + Unpin, alive: &Ali
 async fn write_frames(
     state: &State,
     frames: &mut mpsc::UnboundedReceiver<Outgoing>,
+    role: &Role,
     writer: &mut (impl AsyncWrite + Unpin),
-    alive: &Alive,
+    activity: &Activity,
 ) -> io::Result<()> {
     let mut slices = Slices::default();
     let mut queued = Vec::new();
-    while let Some(first) = frames.recv().await {
-        let mut next = Some(first);
+    let mut keepalives = interval_at(Instant::now() + keepalive::INTERVAL, keepalive::INTERVAL);
+    keepalives.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let mut next = tokio::select! {
+            biased;
+            first = frames.recv() => {
+                if first.is_none() {
+                    return Ok(());
+                }
+                first
+            }
+            _ = keepalives.tick(), if state.has_keepalives() => {
+                slices.push(keepalive::encode());
+                None
+            }
+        };
         while let Some(frame) = next {
-            // Skip cancelled requests, which would only delay later ones.
-            if frame.id == NOTICE || state.waiting.lock().contains_key(&frame.id) {
-                slices.push(frame.slices);
-                queued.push(frame.queued);
+            // Skip canceled requests, which would only delay later ones.
+            let is_canceled = frame.id != NOTICE && !state.waiting.lock().contains_key(&frame.id);
+            match role {
+                Role::Bulk if is_canceled => slices.push(placeholder(frame.id, frame.group)),
+                _ if is_canceled => {}
+                Role::Main(to_bulk) if frame.is_bulk => {
+                    slices.push(placeholder(frame.id, frame.group));
+                    let _closing = to_bulk.send(frame);
+                }
+                _ => {
+                    slices.push(frame.slices);
+                    queued.push(frame.queued);
+                }
             }
             next = if slices.remaining() < WRITE_BYTES { frames.try_recv().ok() } else { None };
         }
         while slices.has_remaining() {
-            write_some(&mut slices, writer, alive).await?;
+            write_some(&mut slices, writer, activity).await?;
         }
         writer.flush().await?;
         queued.clear();
     }
-    Ok(())
 }
 
 /// Writes as much as the socket takes. If the write had to wait, the other node has read bytes and so is alive.
-async fn write_some(slices: &mut Slices, writer: &mut (impl AsyncWrite + Unpin), alive: &Alive) -> io::Result<()> {
+async fn write_some(
+    slices: &mut Slices,
+    writer: &mut (impl AsyncWrite + Unpin),
+    activity: &Activity,
+) -> io::Result<()> {
     let mut write = pin!(writer.write_buf(slices));
     let mut waited = false;
     let written = poll_fn(|context| {
@@ -377,27 +441,16 @@ async fn write_some(slices: &mut Slices, writer: &mut (impl AsyncWrite + Unpin),
     });
     written.await?;
     if waited {
-        alive.seen();
+        activity.note();
     }
     Ok(())
-}
-
-async fn watch_silence(state: &State, alive: &Alive) -> io::Result<()> {
-    let mut idle_since = Instant::now();
-    loop {
-        sleep(SILENCE_MAX / 5).await;
-        if state.waiting.lock().is_empty() {
-            idle_since = Instant::now();
-        } else if alive.last().max(idle_since).elapsed() > SILENCE_MAX {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the node is not responding"));
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use model::StoreId;
     use tokio::io::AsyncReadExt;
+    use tokio::time::sleep;
 
     use super::super::directory::Directory;
     use super::super::frame::Service;
@@ -406,11 +459,11 @@ mod tests {
 
     fn link() -> (Link, Dialler) {
         let directory = Arc::new(Directory::new(NodeId(1), StoreId(1), 1));
-        Link::new(NodeId(2), Lane::Append, Arc::new(Connector::new(Arc::new(TcpNet), directory)))
+        Link::new(NodeId(2), Lane::Snapshot, Arc::new(Connector::new(Arc::new(TcpNet), directory)))
     }
 
     fn other() -> Hello {
-        Directory::new(NodeId(2), StoreId(2), 1).hello(Lane::Append)
+        Directory::new(NodeId(2), StoreId(2), 1).hello(Lane::Snapshot)
     }
 
     fn frame(bytes: usize) -> Frame {

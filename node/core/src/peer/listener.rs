@@ -1,8 +1,10 @@
 //! The listener for other nodes: hello first, then frames; requests are started in arrival order and answered as they
 //! end. Owns the byte budget of append frames: it is taken before a frame is read and given back when it is answered.
+//! One task serves both connections of a lane that has a bulk connection, and keeps each group's order (`bulk`).
 //! Invariant: without an accepted hello nothing but a short hello is read.
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +19,11 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::bulk::{HELD_BYTES_MAX, Placeholders, SMALL_RESPONSE_BYTES_MAX};
 use super::directory::Directory;
 use super::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Kind, Service, Slices, read_length, read_rest};
 use super::hello::{self, Hello, Lane};
+use super::keepalive::{self, Activity};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::refusal::RemoteError;
 use crate::log_limit::LogLimit;
@@ -27,12 +31,15 @@ use crate::metrics::{ListenerLabel, Metrics};
 use crate::rpc::questions::{Answered, Question};
 use crate::rpc::subjects;
 use crate::seams::files::Files;
+use crate::seams::formats::V19;
 use crate::seams::{Listener, Stop, Stream};
 
 /// Limits concurrent bootstrap connections. A refused node retries.
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
 /// The time limit of a bootstrap connection.
 const BOOTSTRAP_TIME_MAX: Duration = Duration::from_secs(10);
+/// How often a connection checks whether the disk can take entries again.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// After a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -45,6 +52,11 @@ pub trait Services: Send + Sync + 'static {
         group: GroupId,
         request: raft::Frame,
     ) -> BoxFuture<'static, Result<raft::Frame, RemoteError>>;
+    /// Whether the listener must wait before it reads more entries or snapshots. The byte budgets do not cover this,
+    /// because a closed connection returns its share while its entries still wait for the disk.
+    fn is_disk_backlogged(&self) -> bool {
+        false
+    }
     /// An encoded controller command for the leader, and its encoded outcome.
     fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>>;
     /// A question of a member, and its answer.
@@ -59,6 +71,8 @@ pub trait Services: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>>;
     /// Takes the interests and delivers the messages of a batch, whose bytes are in `part`.
     fn subjects(&self, from: NodeId, batch: subjects::Batch, part: &[u8]) -> subjects::Taken;
+    /// The response to a probe. It must be small, and must not wait for the disk.
+    fn probe(&self) -> Bytes;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>);
     /// A request to found or join the cluster.
     fn bootstrap(
@@ -68,9 +82,20 @@ pub trait Services: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>>;
 }
 
-/// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that lost
-/// power or was cut off cannot close itself.
-type Newest = Mutex<BTreeMap<(NodeId, Lane), oneshot::Sender<Infallible>>>;
+#[derive(Default)]
+struct OpenLanes {
+    /// The newest connection of each node and lane. Replacing an entry ends the previous connection, which a node that
+    /// lost power or was cut off cannot close itself.
+    newest: BTreeMap<(NodeId, Lane), oneshot::Sender<Infallible>>,
+    /// The bulk connections that main connections are waiting for.
+    expected: BTreeMap<(NodeId, Lane), oneshot::Sender<BulkConnection>>,
+}
+
+struct BulkConnection {
+    stream: Stream,
+    /// Keeps the task that accepted the connection alive, so that the connection counts toward the limit.
+    in_use: oneshot::Sender<Infallible>,
+}
 
 /// What all connections share.
 pub struct Server {
@@ -93,7 +118,7 @@ pub struct Server {
 /// Serves nodes until `stop`.
 pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: Stop) {
     let mut connections = JoinSet::new();
-    let newest = Arc::new(Newest::default());
+    let lanes = Arc::new(Mutex::new(OpenLanes::default()));
     let refusals = Arc::new(LogLimit::default());
     let gauge = server.metrics.connections.get_or_create_owned(&ListenerLabel { listener: "peer" });
     let connections_max = Files::allowed().for_nodes();
@@ -104,7 +129,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
             Some(_ended) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok(stream) if (connections.len() as u64) < connections_max => {
-                    connections.spawn(connection(server.clone(), newest.clone(), refusals.clone(), stream));
+                    connections.spawn(connection(server.clone(), lanes.clone(), refusals.clone(), stream));
                 }
                 Ok(_one_too_many) => tracing::warn!("too many connections from nodes, closing the new one"),
                 Err(error) => {
@@ -117,7 +142,7 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
     }
 }
 
-async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<LogLimit>, mut stream: Stream) {
+async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals: Arc<LogLimit>, mut stream: Stream) {
     let peer = stream.peer_addr();
     stream.notice_death();
     let hello = match hello::answer(&mut stream, &server.directory).await {
@@ -137,13 +162,25 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<LogL
                 tracing::info!(%peer, "too many bootstrap connections, closing the new one");
                 return;
             };
-            tokio::time::timeout(BOOTSTRAP_TIME_MAX, converse(server, hello, stream)).await.unwrap_or(Ok(()))
+            tokio::time::timeout(BOOTSTRAP_TIME_MAX, converse(server, hello, stream, None)).await.unwrap_or(Ok(()))
         }
-        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects => {
+        Lane::AppendBulk | Lane::QueueBulk => {
+            let Some(main) = lanes.lock().expected.remove(&(node, lane)) else { return };
+            let (in_use, closed) = oneshot::channel();
+            drop(main.send(BulkConnection { stream, in_use }));
+            let _with_the_main_connection = closed.await;
+            Ok(())
+        }
+        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects | Lane::Probe => {
             let (place, replaced) = oneshot::channel();
-            newest.lock().insert((node, lane), place);
+            lanes.lock().newest.insert((node, lane), place);
+            let bulk = lane.bulk(server.directory.format_with(&hello)).map(|bulk_lane| {
+                let (sender, receiver) = oneshot::channel();
+                lanes.lock().expected.insert((node, bulk_lane), sender);
+                receiver
+            });
             tokio::select! {
-                ended = converse(server, hello, stream) => ended,
+                ended = converse(server, hello, stream, bulk) => ended,
                 _ = replaced => Err(io::Error::other("the node opened a new connection that replaces this one")),
             }
         }
@@ -155,16 +192,70 @@ async fn connection(server: Arc<Server>, newest: Arc<Newest>, refusals: Arc<LogL
 
 type Job = BoxFuture<'static, Frame>;
 
+/// A frame, and the memory budget that it holds until it is answered.
+struct Received {
+    frame: Frame,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+/// The listener's side of one lane of one node.
+struct IncomingLane {
+    server: Arc<Server>,
+    hello: Hello,
+    has_keepalives: bool,
+    has_bulk: bool,
+    jobs: mpsc::UnboundedSender<Job>,
+    main: IncomingConnection,
+    bulk: IncomingConnection,
+    placeholders: Placeholders<Received>,
+    /// The budget of the requests that were held back behind a placeholder.
+    held_budget: Arc<Semaphore>,
+}
+
+struct IncomingConnection {
+    /// Encoded responses and keepalives.
+    output: mpsc::UnboundedSender<Vec<Bytes>>,
+    activity: Activity,
+}
+
 /// Reads, works and writes at the same time, in one task.
-async fn converse(server: Arc<Server>, hello: Hello, stream: Stream) -> io::Result<()> {
+async fn converse(
+    server: Arc<Server>,
+    hello: Hello,
+    stream: Stream,
+    bulk: Option<oneshot::Receiver<BulkConnection>>,
+) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
-    let (answers, mut written) = mpsc::unbounded_channel();
+    let (to_main, mut main_output) = mpsc::unbounded_channel();
+    let (to_bulk, mut bulk_output) = mpsc::unbounded_channel();
     let (jobs, mut begun) = mpsc::unbounded_channel::<Job>();
+    let lane = IncomingLane {
+        has_keepalives: hello.lane != Lane::Bootstrap && server.directory.format_with(&hello) >= V19,
+        has_bulk: bulk.is_some(),
+        server,
+        hello,
+        jobs,
+        main: IncomingConnection { output: to_main, activity: Activity::default() },
+        bulk: IncomingConnection { output: to_bulk, activity: Activity::default() },
+        placeholders: Placeholders::new(),
+        held_budget: Arc::new(Semaphore::new(HELD_BYTES_MAX)),
+    };
+
+    let serve_bulk = async {
+        let Some(expected) = bulk else { return pending::<io::Result<()>>().await };
+        let BulkConnection { stream, in_use: _in_use } = expected.await.map_err(io::Error::other)?;
+        let (reader, mut writer) = tokio::io::split(stream);
+        tokio::select! {
+            ended = lane.read_bulk(reader) => ended,
+            ended = write_answers(&mut bulk_output, &mut writer) => ended,
+            () = lane.bulk.send_keepalives() => Ok(()),
+        }
+    };
     let work = async {
-        let mut running = FuturesUnordered::new();
+        let mut running = FuturesUnordered::<Job>::new();
         loop {
             tokio::select! {
-                Some(frame) = running.next() => drop(answers.send(frame)),
+                Some(frame) = running.next() => lane.respond(frame),
                 job = begun.recv() => match job {
                     Some(job) => running.push(job),
                     None => return,
@@ -173,53 +264,122 @@ async fn converse(server: Arc<Server>, hello: Hello, stream: Stream) -> io::Resu
         }
     };
     tokio::select! {
-        ended = read_requests(&server, &hello, reader, &jobs, &answers) => ended,
+        ended = lane.read_main(reader) => ended,
         () = work => Ok(()),
-        ended = write_answers(&mut written, &mut writer) => ended,
-        reason = server.directory.outgrown(&hello) => Err(io::Error::other(reason)),
+        ended = write_answers(&mut main_output, &mut writer) => ended,
+        () = lane.main.send_keepalives(), if lane.has_keepalives => Ok(()),
+        ended = serve_bulk => ended,
+        reason = lane.server.directory.outgrown(&lane.hello) => Err(io::Error::other(reason)),
     }
 }
 
-async fn read_requests(
-    server: &Server,
-    hello: &Hello,
-    reader: impl AsyncRead + Unpin,
-    jobs: &mpsc::UnboundedSender<Job>,
-    answers: &mpsc::UnboundedSender<Frame>,
-) -> io::Result<()> {
-    let (max, buffer) = match hello.lane {
-        Lane::Bootstrap => (BOOTSTRAP_FRAME_BYTES_MAX, 4 << 10),
-        Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects => (FRAME_BYTES_MAX, 64 << 10),
-    };
-    let mut reader = BufReader::with_capacity(buffer, reader);
-    while let Some(length) = read_length(&mut reader, max).await? {
-        let permit = match hello.lane {
-            Lane::Append => server.take_budget(&server.append_budget, length).await,
-            Lane::Queue => server.take_budget(&server.queue_budget, length).await,
-            Lane::Snapshot => server.take_budget(&server.snapshot_budget, length).await,
-            Lane::Control | Lane::Bootstrap | Lane::Subjects => None,
-        };
-        let frame = read_rest(&mut reader, length).await?;
-        let Some(mut job) = server.begin(hello, frame, permit)? else { continue };
-        // Polled once here, so that work starts in arrival order.
-        match futures::poll!(&mut job) {
-            std::task::Poll::Ready(frame) => drop(answers.send(frame)),
-            std::task::Poll::Pending => drop(jobs.send(job)),
+impl IncomingConnection {
+    /// Never returns.
+    async fn send_keepalives(&self) {
+        loop {
+            if self.activity.next_interval().await {
+                let _closing = self.output.send(keepalive::encode());
+            }
         }
     }
-    Ok(())
+}
+
+impl IncomingLane {
+    async fn read_main(&self, reader: impl AsyncRead + Unpin) -> io::Result<()> {
+        let (max, buffer) = match self.hello.lane {
+            Lane::Bootstrap => (BOOTSTRAP_FRAME_BYTES_MAX, 4 << 10),
+            _ => (FRAME_BYTES_MAX, 64 << 10),
+        };
+        let activity = &self.main.activity;
+        let mut reader = BufReader::with_capacity(buffer, activity.observe(reader));
+        while let Some(length) = read_length(&mut reader, max).await? {
+            if length == 0 && self.has_keepalives {
+                continue;
+            }
+            activity.set_paused(true);
+            let permit = self.server.take_budget(self.hello.lane, length).await;
+            activity.set_paused(false);
+
+            let frame = read_rest(&mut reader, length).await?;
+            if frame.service == Service::Placeholder && self.has_bulk {
+                self.placeholders.push(frame.id, frame.group);
+            } else if self.placeholders.blocks(frame.group) {
+                // The large request that this one waits for may need the lane's whole budget.
+                drop(permit);
+                self.hold(frame).await?;
+            } else {
+                self.start(Received { frame, permit }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Holds a request back until the earlier requests of its group have arrived on the bulk connection.
+    async fn hold(&self, frame: Frame) -> io::Result<()> {
+        let bytes = frame.length().min(HELD_BYTES_MAX) as u32;
+        self.main.activity.set_paused(true);
+        let permit = self.held_budget.clone().acquire_many_owned(bytes).await.ok();
+        self.main.activity.set_paused(false);
+
+        match self.placeholders.hold(frame.group, Received { frame, permit }) {
+            Some(unblocked) => self.start(unblocked).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn read_bulk(&self, reader: impl AsyncRead + Unpin) -> io::Result<()> {
+        let activity = &self.bulk.activity;
+        let mut reader = BufReader::with_capacity(64 << 10, activity.observe(reader));
+        while let Some(length) = read_length(&mut reader, FRAME_BYTES_MAX).await? {
+            if length == 0 {
+                continue;
+            }
+            // The placeholder comes first, because the main connection needs budget to read up to it.
+            activity.set_paused(true);
+            self.placeholders.wait_for_one().await;
+            let permit = self.server.take_budget(self.hello.lane, length).await;
+            activity.set_paused(false);
+
+            let frame = read_rest(&mut reader, length).await?;
+            let held = self.placeholders.release(frame.id)?;
+            if frame.service != Service::Placeholder {
+                self.start(Received { frame, permit }).await?;
+            }
+            for request in held {
+                self.start(request).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Polls the request's job once, so that work starts in the order of the calls. Never yields, so a request of the
+    /// lane's other connection cannot start between two calls.
+    async fn start(&self, request: Received) -> io::Result<()> {
+        let Some(mut job) = self.server.begin(&self.hello, request.frame, request.permit)? else { return Ok(()) };
+        match futures::poll!(&mut job) {
+            std::task::Poll::Ready(frame) => self.respond(frame),
+            std::task::Poll::Pending => drop(self.jobs.send(job)),
+        }
+        Ok(())
+    }
+
+    fn respond(&self, frame: Frame) {
+        let is_bulk = self.has_bulk && frame.length() > SMALL_RESPONSE_BYTES_MAX;
+        let connection = if is_bulk { &self.bulk } else { &self.main };
+        let _closing = connection.output.send(frame.encode());
+    }
 }
 
 async fn write_answers(
-    answers: &mut mpsc::UnboundedReceiver<Frame>,
+    answers: &mut mpsc::UnboundedReceiver<Vec<Bytes>>,
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
     let mut slices = Slices::default();
     while let Some(first) = answers.recv().await {
-        slices.push(first.encode());
+        slices.push(first);
         for _ in 0..63 {
             let Ok(next) = answers.try_recv() else { break };
-            slices.push(next.encode());
+            slices.push(next);
         }
         slices.write_to(writer).await?;
     }
@@ -227,7 +387,13 @@ async fn write_answers(
 }
 
 impl Server {
-    async fn take_budget(&self, budget: &Arc<Semaphore>, length: usize) -> Option<OwnedSemaphorePermit> {
+    async fn take_budget(&self, lane: Lane, length: usize) -> Option<OwnedSemaphorePermit> {
+        let budget = match lane {
+            Lane::Append | Lane::AppendBulk => &self.append_budget,
+            Lane::Queue | Lane::QueueBulk => &self.queue_budget,
+            Lane::Snapshot => &self.snapshot_budget,
+            Lane::Control | Lane::Bootstrap | Lane::Subjects | Lane::Probe => return None,
+        };
         let permits = u32::try_from(length.min(self.append_budget_bytes)).unwrap_or(u32::MAX);
         budget.clone().acquire_many_owned(permits).await.ok()
     }
@@ -260,6 +426,9 @@ impl Server {
                 let part = frame.body.first().ok_or_else(unexpected)?;
                 let taken = services.subjects(from, subjects::Batch::decode(&frame.head)?, part);
                 Box::pin(std::future::ready(Ok((storage::codec::encode(&taken), Vec::new()))))
+            }
+            (Service::Probe, Kind::Request) if member => {
+                Box::pin(std::future::ready(Ok((services.probe(), Vec::new()))))
             }
             (Service::Heartbeat, Kind::Notice) if member => {
                 let heartbeat = Heartbeat::decode(&frame.head)?;

@@ -2,7 +2,7 @@
 use model::{NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use crate::seams::formats::Formats;
+use crate::seams::formats::{Formats, V19};
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -19,6 +19,23 @@ pub enum Lane {
     Snapshot,
     /// Interests in subjects and their messages, one request at a time. Since peer format 17.
     Subjects,
+    /// Probes, which test whether large packets reach the node. Since peer format 19.
+    Probe,
+    /// The large frames of `Append`. Since peer format 19.
+    AppendBulk,
+    /// The large frames of `Queue`. Since peer format 19.
+    QueueBulk,
+}
+
+impl Lane {
+    /// The second connection that carries this lane's large frames, if the lane has one in peer format `format`.
+    pub(super) fn bulk(self, format: u16) -> Option<Self> {
+        match self {
+            Self::Append if format >= V19 => Some(Self::AppendBulk),
+            Self::Queue if format >= V19 => Some(Self::QueueBulk),
+            _ => None,
+        }
+    }
 }
 
 /// The identity of one side of a connection.

@@ -55,6 +55,8 @@ pub struct Wires {
     pub held: BTreeSet<(NodeId, NodeId)>,
     /// The requests of this node wait, while its answers arrive as usual.
     pub delayed_sender: Option<NodeId>,
+    /// Added to `DELAY` in each direction.
+    pub latency: Duration,
     lanes: BTreeMap<(NodeId, NodeId, bool), mpsc::UnboundedSender<Parcel>>,
     pub bytes: u64,
     pub requests: u64,
@@ -105,7 +107,8 @@ impl Transport for Link {
         if !alive || open(&self.net, self.node, to).is_none() {
             return futures::future::ready(Err(unreachable)).boxed();
         }
-        let parcel = Parcel { at: tokio::time::Instant::now() + DELAY, group, frame, answer };
+        let latency = self.net.lock().unwrap().latency;
+        let parcel = Parcel { at: tokio::time::Instant::now() + DELAY + latency, group, frame, answer };
         let from = self.node;
         let net = self.net.clone();
         let mut wires = self.net.lock().unwrap();
@@ -130,7 +133,8 @@ async fn carry(net: Net, from: NodeId, to: NodeId, mut parcels: mpsc::UnboundedR
         let net = net.clone();
         tokio::spawn(async move {
             let answer = answering.await.expect("our own frames are good");
-            tokio::time::sleep(DELAY).await;
+            let latency = net.lock().unwrap().latency;
+            tokio::time::sleep(DELAY + latency).await;
             if open(&net, to, from).is_none() {
                 return;
             }

@@ -49,6 +49,9 @@ fn lanes() {
             Queue: Lane::Queue;
             Snapshot: Lane::Snapshot;
             Subjects: Lane::Subjects;
+            Probe: Lane::Probe;
+            AppendBulk: Lane::AppendBulk;
+            QueueBulk: Lane::QueueBulk;
         });
     });
     check("14/hello-lanes", |golden| {

@@ -1,0 +1,227 @@
+//! Runs the links of node 1 against the listener of node 2, over a slow network with large buffers.
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use futures::future::try_join_all;
+use model::StoreId;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, join};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::sleep;
+
+use super::directory::Member;
+use super::listener::Server;
+use super::messages::{Heartbeat, Outlook};
+use super::refusal::RemoteError;
+use super::*;
+use crate::metrics::Metrics;
+use crate::rpc::questions::Answered;
+use crate::rpc::subjects::{Batch, Taken};
+use crate::seams::formats::Formats;
+use crate::seams::{Listener, Stopper, Stream};
+
+const OTHER: NodeId = NodeId(2);
+const SECOND: Duration = Duration::from_secs(1);
+const BUDGET_BYTES: usize = 16 << 20;
+/// Takes 16 s in each direction, and fits into the network's buffers.
+const LARGE: usize = 4 << 20;
+
+type Reply<T> = BoxFuture<'static, Result<T, RemoteError>>;
+
+/// Responds to a queue request with its own bytes, and records the group and the size of each request.
+#[derive(Default)]
+struct Echo(Mutex<Vec<(u32, usize)>>);
+
+impl Services for Echo {
+    fn queue(&self, _: NodeId, group: GroupId, head: Bytes, body: Vec<Bytes>) -> Reply<(Bytes, Vec<Bytes>)> {
+        self.0.lock().push((group.0, body[0].len()));
+        Box::pin(async { Ok((head, body)) })
+    }
+    fn probe(&self) -> Bytes {
+        Bytes::from_static(b"verdict")
+    }
+    fn raft(&self, _: NodeId, _: GroupId, _: raft::Frame) -> Reply<raft::Frame> {
+        unreachable!()
+    }
+    fn control(&self, _: NodeId, _: Bytes) -> Reply<Bytes> {
+        unreachable!()
+    }
+    fn ask(&self, _: NodeId, _: Question) -> Reply<Answered> {
+        unreachable!()
+    }
+    fn subjects(&self, _: NodeId, _: Batch, _: &[u8]) -> Taken {
+        unreachable!()
+    }
+    fn heartbeat(&self, _: NodeId, _: Heartbeat, _: Option<Outlook>) {}
+    fn bootstrap(&self, _: Hello, _: BootstrapRequest) -> Reply<BootstrapResponse> {
+        unreachable!()
+    }
+}
+
+fn address() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 1))
+}
+
+/// The writing end and the reading end of one direction of a connection, which carries 256 KiB per second.
+fn slow_pipe(is_cut: Arc<AtomicBool>) -> (DuplexStream, DuplexStream) {
+    let (writer, mut source) = duplex(BUDGET_BYTES);
+    let (mut sink, reader) = duplex(BUDGET_BYTES);
+    tokio::spawn(async move {
+        let mut chunk = vec![0; 4 << 10];
+        while let Ok(length @ 1..) = source.read(&mut chunk).await {
+            sleep(SECOND / 64).await;
+            if !is_cut.load(Ordering::Relaxed) && sink.write_all(&chunk[..length]).await.is_err() {
+                return;
+            }
+        }
+    });
+    (writer, reader)
+}
+
+struct SlowNet {
+    accepted: mpsc::UnboundedSender<Stream>,
+    drops_requests: Arc<AtomicBool>,
+    connections: AtomicUsize,
+}
+
+impl Net for SlowNet {
+    fn bind<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        unreachable!()
+    }
+
+    fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        let (near_writer, far_reader) = slow_pipe(self.drops_requests.clone());
+        let (far_writer, near_reader) = slow_pipe(Arc::default());
+        let _stopped = self.accepted.send(Stream::new(join(far_reader, far_writer), address(), address()));
+        Box::pin(async { Ok(Stream::new(join(near_reader, near_writer), address(), address())) })
+    }
+}
+
+struct Accepted(mpsc::UnboundedReceiver<Stream>);
+
+impl Listener for Accepted {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(async move { self.0.recv().await.ok_or_else(|| io::Error::other("the test has ended")) })
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(address())
+    }
+}
+
+fn directory_of(node: u32, formats: Formats) -> Arc<Directory> {
+    let directory = Directory::new(NodeId(node), StoreId(node.into()), 1).with_formats(formats);
+    directory.set_cluster("c".to_owned());
+    let member = |node: u32| Member { node: NodeId(node), store: StoreId(node.into()), address: format!("n{node}:1") };
+    directory.learn([1, 2].map(member));
+    Arc::new(directory)
+}
+
+struct TwoNodes {
+    peers: Peers,
+    net: Arc<SlowNet>,
+    echo: Arc<Echo>,
+    budget: Arc<Semaphore>,
+    _stopper: Stopper,
+}
+
+impl TwoNodes {
+    async fn connect(formats_of_other: Formats) -> Self {
+        let (accepted, incoming) = mpsc::unbounded_channel();
+        let net = Arc::new(SlowNet { accepted, drops_requests: Arc::default(), connections: AtomicUsize::new(0) });
+        let echo = Arc::new(Echo::default());
+        let budget = Arc::new(Semaphore::new(BUDGET_BYTES));
+        let server = Server {
+            directory: directory_of(2, formats_of_other),
+            services: echo.clone(),
+            append_budget: budget.clone(),
+            queue_budget: budget.clone(),
+            snapshot_budget: budget.clone(),
+            bootstrap_slots: Arc::new(Semaphore::new(1)),
+            append_budget_bytes: BUDGET_BYTES,
+            metrics: Arc::new(Metrics::new()),
+        };
+        let (stopper, stop) = Stop::channel();
+        tokio::spawn(listener::serve(Arc::new(server), Box::new(Accepted(incoming)), stop.clone()));
+
+        let peers = Peers::new(directory_of(1, Formats::OURS), net.clone(), Tasks::default(), stop);
+        let nodes = Self { peers, net, echo, budget, _stopper: stopper };
+        nodes.send(0, 0).await.expect_err("the first request only opens the lane");
+        sleep(SECOND).await;
+        nodes
+    }
+
+    fn send(&self, group: u32, bytes: usize) -> BoxFuture<'static, Result<(), Failure>> {
+        let response = self.peers.queue(OTHER, GroupId(group), Bytes::new(), vec![Bytes::from(vec![7; bytes])]);
+        Box::pin(async move { response.await.map(drop) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bulk_requests_and_responses_do_not_delay_another_group() {
+    for sizes in [vec![LARGE], vec![20_000; 100]] {
+        let nodes = TwoNodes::connect(Formats::OURS).await;
+        let requests: Vec<_> = sizes.into_iter().map(|bytes| nodes.send(1, bytes)).collect();
+        let transfers: Vec<_> = requests.into_iter().map(tokio::spawn).collect();
+        for transfer in transfers {
+            while !transfer.is_finished() {
+                timeout(SECOND, nodes.send(2, 10)).await.expect("the small request is fast").unwrap();
+            }
+            transfer.await.unwrap().expect("the slow connection stays open");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_keeps_its_order_across_both_connections() {
+    let nodes = TwoNodes::connect(Formats::OURS).await;
+    let requests = [120_000, 20_000, 1, 300_000, 2, 200_000, 3].map(|bytes| (1, bytes));
+    try_join_all(requests.map(|(group, bytes)| nodes.send(group, bytes))).await.unwrap();
+    assert_eq!(*nodes.echo.0.lock(), requests);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canceled_bulk_request_releases_the_requests_behind_it() {
+    let nodes = TwoNodes::connect(Formats::OURS).await;
+    let _fills_the_buffers = [12 << 20, 6 << 20].map(|bytes| nodes.send(1, bytes));
+    let canceled = nodes.send(2, LARGE);
+    let behind = nodes.send(2, 1);
+    sleep(SECOND).await;
+    drop(canceled);
+
+    timeout(100 * SECOND, behind).await.unwrap().unwrap();
+    assert_eq!(*nodes.echo.0.lock(), [(1, 12 << 20), (1, 6 << 20), (2, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_waits_for_its_budget_keeps_its_connection() {
+    let nodes = TwoNodes::connect(Formats::OURS).await;
+    let whole_budget = nodes.budget.acquire_many(BUDGET_BYTES as u32).await.unwrap();
+    let responses = [1, 200_000].map(|bytes| nodes.send(1, bytes));
+    sleep(30 * SECOND).await;
+    drop(whole_budget);
+    try_join_all(responses).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_without_requests_is_dropped_when_one_direction_fails() {
+    let nodes = TwoNodes::connect(Formats::OURS).await;
+    assert!(nodes.peers.is_connected(OTHER));
+    nodes.net.drops_requests.store(true, Ordering::Relaxed);
+    sleep(8 * SECOND).await;
+    assert!(!nodes.peers.is_connected(OTHER));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_node_with_format_19_gets_probe_and_bulk_connections() {
+    let verdict = Bytes::from_static(b"verdict");
+    for (formats, connections, response) in [(Formats::OURS, 6, Some(verdict)), (Formats::PREVIOUS, 3, None)] {
+        let nodes = TwoNodes::connect(formats).await;
+        nodes.peers.probe(OTHER).await.expect_err("the first probe only opens the lane");
+        sleep(20 * SECOND).await;
+
+        assert_eq!(nodes.peers.probe(OTHER).await.ok(), response);
+        nodes.send(1, 200_000).await.unwrap();
+        assert_eq!(nodes.net.connections.load(Ordering::Relaxed), connections);
+    }
+}
