@@ -75,6 +75,7 @@ pub struct Machine {
     pub node: u32,
     /// Whether its processes open the NATS door.
     pub has_nats: bool,
+    pub rack: Option<&'static str>,
     archive: ArchiveConfig,
     seams: Seams,
     /// The peer and storage formats of the next process.
@@ -108,6 +109,7 @@ impl Machine {
         Self {
             node,
             has_nats: false,
+            rack: None,
             archive: ArchiveConfig::default(),
             seams,
             formats,
@@ -162,7 +164,7 @@ impl Machine {
         if start {
             self.seams.formats = self.formats;
             self.member = true;
-            let config = config(self.node, self.secrets);
+            let config = Config { rack: self.rack.map(str::to_owned), ..config(self.node, self.secrets) };
             let extras = Extras { archive: self.archive.clone(), ..extras(self.has_nats) };
             self.process = Some(Process::start(config, extras, self.seams.clone()));
         }

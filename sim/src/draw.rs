@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::entropy::mix;
+use crate::fault::LastingFault;
 use crate::plan::keeps_a_link_cut;
 
 /// With this value the seeds of `make test-rest` cover every pair, which a test checks.
@@ -101,6 +102,9 @@ pub struct DrawOptions {
     /// The workloads that the seed has in release 0.2.0.
     #[arg(long, conflicts_with = "workloads")]
     old_draw: bool,
+    /// Runs this lasting fault with its own clients, instead of the seed's workloads and faults.
+    #[arg(long, value_enum, conflicts_with_all = ["workloads", "old_draw"])]
+    pub lasting: Option<LastingFault>,
 }
 
 impl DrawOptions {
@@ -116,6 +120,9 @@ impl DrawOptions {
 
     /// The argument that says the same to another process.
     pub fn argument(&self) -> Option<String> {
+        if let Some(fault) = self.lasting {
+            return fault.to_possible_value().map(|value| format!("--lasting={}", value.get_name()));
+        }
         if self.old_draw {
             return Some("--old-draw".to_owned());
         }

@@ -96,6 +96,30 @@ pub enum Fault {
     Cancel,
 }
 
+/// A fault that stays until the clients have been checked. Each has a run of its own, in `world::lasting`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum LastingFault {
+    /// A node loses its peers, but clients still reach it.
+    Isolation,
+    /// A firewall drops the packets of all connections to a node's peer port.
+    BlockedPort,
+    /// A firewall resets and refuses all connections to a node's peer port.
+    RefusedPort,
+    /// A firewall drops the packets of all connections that a node opens to its peers.
+    BlockedOutbound,
+    /// A node's peer links drop writes of more than 1,400 bytes.
+    LargePackets,
+    /// A node's disk completes no sync.
+    HungDisk,
+    /// A node runs for only a tenth of the time.
+    Starvation,
+    /// Of five nodes in the racks a, a, b, b and c, the two nodes of one rack lose power.
+    LostRack,
+    /// A node restarts several megabytes behind, on slow links.
+    Backlog,
+}
+
 impl Fault {
     /// The fault that ends this one.
     pub fn ending(&self) -> Option<Fault> {

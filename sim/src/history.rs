@@ -10,6 +10,7 @@ pub mod logins;
 pub mod nats;
 pub mod operation;
 pub mod probes;
+pub mod progress;
 pub mod queues;
 pub mod quotas;
 pub mod rights;

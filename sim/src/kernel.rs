@@ -61,6 +61,14 @@ struct Clear<T> {
     ends: [SocketAddr; 2],
 }
 
+/// Bytes on their way. An empty chunk is the end of the stream.
+struct Chunk {
+    due: Instant,
+    bytes: Bytes,
+    /// The size of the write up to the end of this chunk. All bytes of one tick count as one write.
+    write_bytes: usize,
+}
+
 impl SimNet {
     async fn call<T>(&self, call: impl FnOnce(oneshot::Sender<io::Result<T>>) -> Call) -> io::Result<T> {
         let (reply, answer) = oneshot::channel();
@@ -193,7 +201,7 @@ async fn accept(node: End, network: Network, listener: TcpListener, accepted: mp
         spawn_local(async move {
             let peer = network.end_of(from.ip());
             network.reachable(peer, node).await;
-            if let Some(stream) = carry(node, &network, socket) {
+            if let Some(stream) = carry(node, &network, socket, false) {
                 let _process_gone = accepted.send(stream).await;
             }
         });
@@ -204,16 +212,21 @@ async fn connect(node: End, network: Network, address: String, reply: oneshot::S
     let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
     let peer = network.end_of(turmoil::lookup(host));
     network.reachable(node, peer).await;
+    if network.refuses(node, peer) {
+        let _process_gave_up = reply.send(Err(io::ErrorKind::ConnectionRefused.into()));
+        return;
+    }
     let connected = TcpStream::connect(address.as_str()).await;
-    let stream = connected
-        .and_then(|socket| carry(node, &network, socket).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)));
+    let stream = connected.and_then(|socket| {
+        carry(node, &network, socket, true).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))
+    });
     let _process_gave_up = reply.send(stream);
 }
 
 /// Begins to move the bytes of a connection; gives the process's side of it.
-fn carry(node: End, network: &Network, socket: TcpStream) -> Option<Stream> {
+fn carry(node: End, network: &Network, socket: TcpStream, is_outbound: bool) -> Option<Stream> {
     let (local, peer) = (socket.local_addr().ok()?, socket.peer_addr().ok()?);
-    let handle = network.connection(node, network.end_of(peer.ip()));
+    let handle = network.connection(node, network.end_of(peer.ip()), is_outbound);
     let (io, inside) = tokio::io::duplex(WINDOW_BYTES);
     let reset = Arc::new(AtomicBool::new(false));
     spawn_local(pump_both(handle, socket, inside, reset.clone()));
@@ -241,17 +254,20 @@ async fn pump(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
-    let mut flight: VecDeque<(Instant, Bytes)> = VecDeque::new();
+    let mut flight: VecDeque<Chunk> = VecDeque::new();
     let (mut waiting, mut ended) = (0, false);
     let mut buffer = BytesMut::new();
+    let mut written_at = Instant::now();
+    let mut write_bytes = 0;
     loop {
         if buffer.capacity() == 0 {
             buffer = BytesMut::with_capacity(SEGMENT_BYTES);
         }
-        let first = flight.front().map(|(due, _)| *due);
+        let first = flight.front().map(|chunk| chunk.due);
+        let first_write_bytes = flight.front().map_or(0, |chunk| chunk.write_bytes);
         tokio::select! { biased;
-            () = arrives(handle, outwards, first), if first.is_some() => {
-                let Some((_, bytes)) = flight.pop_front() else { continue };
+            () = arrives(handle, outwards, first, first_write_bytes), if first.is_some() => {
+                let Some(Chunk { bytes, .. }) = flight.pop_front() else { continue };
                 handle.note(outwards, turmoil::sim_elapsed().unwrap_or_default(), &bytes);
                 if bytes.is_empty() {
                     return to.shutdown().await;
@@ -267,20 +283,22 @@ async fn pump(
                 (ended, waiting) = (read == 0, waiting + read);
                 let delay = if handle.is_link_end(outwards) { handle.delay(outwards) } else { Default::default() };
                 let due = first_due(flight.back(), Instant::now() + delay);
-                flight.push_back((due, buffer.split().freeze()));
+                write_bytes = if written_at == Instant::now() { write_bytes + read } else { read };
+                written_at = Instant::now();
+                flight.push_back(Chunk { due, bytes: buffer.split().freeze(), write_bytes });
             }
         }
     }
 }
 
 /// Delays a chunk until the previous chunk is due, so that a connection keeps its order.
-fn first_due(last: Option<&(Instant, Bytes)>, due: Instant) -> Instant {
-    last.map_or(due, |(last, _)| due.max(*last))
+fn first_due(last: Option<&Chunk>, due: Instant) -> Instant {
+    last.map_or(due, |last| due.max(last.due))
 }
 
-async fn arrives(handle: &Handle, outwards: bool, due: Option<Instant>) {
+async fn arrives(handle: &Handle, outwards: bool, due: Option<Instant>, write_bytes: usize) {
     if let Some(due) = due.filter(|due| *due > Instant::now()) {
         tokio::time::sleep_until(due).await;
     }
-    handle.passes(outwards).await;
+    handle.passes(outwards, write_bytes).await;
 }

@@ -106,7 +106,16 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
     if options.find || options.seeds_max.is_some() {
         let search =
-            Search { seeds_max: options.seeds_max.unwrap_or(SEEDS_MAX), shrinks_max: options.shrinks_max, jobs };
+            &Search { seeds_max: options.seeds_max.unwrap_or(SEEDS_MAX), shrinks_max: options.shrinks_max, jobs };
+        let drifted = runs.iter().filter(|kept| replayed.contains(&(kept.bug, Replay::Drifted)));
+        let renewals =
+            drifted.take_while(|_| has_time()).map(|kept| async move { (kept.bug, search.renew(kept).await) });
+        let mut renewals = stream::iter(renewals).buffer_unordered(jobs);
+        while let Some((bug, is_renewed)) = renewals.next().await {
+            if is_renewed? {
+                unfound.retain(|other| *other != bug);
+            }
+        }
         unfound = search.run(unfound, has_time).await?;
     }
 

@@ -19,6 +19,19 @@ pub type End = u32;
 pub const CLIENTS: End = 0;
 /// The delay of a lost chunk: TCP's minimum retransmission timeout.
 const RETRANSMIT: Duration = Duration::from_millis(200);
+/// The largest write that passes [`Filter::DropLargeWrites`].
+const SMALL_WRITE_BYTES_MAX: usize = 1_400;
+
+/// A fault that affects only part of the traffic from one node to another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Filter {
+    /// The connections that the first node opens, or has opened, carry nothing in either direction.
+    DropConnections,
+    /// Those connections are reset, and new ones are refused.
+    RefuseConnections,
+    /// A large write never arrives, as with a wrong MTU. It holds up all later bytes of its connection.
+    DropLargeWrites,
+}
 
 /// The network. Clones are the same network.
 #[derive(Clone)]
@@ -43,6 +56,7 @@ struct State {
 #[derive(Clone, Copy, Default)]
 struct Link {
     cut: bool,
+    filter: Option<Filter>,
     delay: Duration,
     loss: u8,
 }
@@ -50,6 +64,8 @@ struct Link {
 /// A connection as one kernel sees it.
 struct Connection {
     ends: (End, End),
+    /// The end that opened the connection, and the end that accepted it.
+    direction: (End, End),
     /// The connection is half-open: no bytes pass, and neither side gets an error.
     silent: bool,
     /// The connection fails as soon as its link is open.
@@ -93,6 +109,22 @@ impl Network {
     /// Cuts or heals one direction of a link; bytes wait while it is cut. Returns whether that changed anything.
     pub fn cut(&self, from: End, to: End, cut: bool) -> bool {
         self.change(|state| std::mem::replace(&mut state.link(from, to).cut, cut) != cut)
+    }
+
+    /// Sets or removes the filter of one direction of a link.
+    pub fn set_filter(&self, from: End, to: End, filter: Option<Filter>) {
+        self.change(|state| {
+            state.link(from, to).filter = filter;
+            if filter == Some(Filter::RefuseConnections) {
+                let opened = state.connections.values_mut().filter(|connection| connection.direction == (from, to));
+                opened.for_each(|connection| connection.reset = true);
+            }
+        });
+    }
+
+    /// Whether new connections from one end to the other are refused.
+    pub fn refuses(&self, from: End, to: End) -> bool {
+        self.state.lock().has_filter(from, to, Filter::RefuseConnections)
     }
 
     /// Whether bytes from one end to the other wait.
@@ -145,9 +177,10 @@ impl Network {
         (state.digest, state.chunks)
     }
 
-    /// Waits until the link is open in both directions.
+    /// Waits until the link is open in both directions, for a connection that `from` opens.
     pub async fn reachable(&self, from: End, to: End) {
-        self.until(|state| state.open(from, to) && state.open(to, from)).await;
+        let is_dropped = |state: &State| state.has_filter(from, to, Filter::DropConnections);
+        self.until(|state| state.open(from, to) && state.open(to, from) && !is_dropped(state)).await;
     }
 
     /// Waits until `node` has power.
@@ -156,11 +189,13 @@ impl Network {
     }
 
     /// A new connection between this kernel's end and another.
-    pub fn connection(&self, own: End, other: End) -> Handle {
+    pub fn connection(&self, own: End, other: End, is_outbound: bool) -> Handle {
         let mut state = self.state.lock();
         state.opened += 1;
         let id = state.opened;
-        state.connections.insert(id, Connection { ends: (own, other), silent: false, reset: false });
+        let direction = if is_outbound { (own, other) } else { (other, own) };
+        let reset = state.has_filter(direction.0, direction.1, Filter::RefuseConnections);
+        state.connections.insert(id, Connection { ends: (own, other), direction, silent: false, reset });
         Handle { network: self.clone(), id, ends: (own, other) }
     }
 
@@ -190,6 +225,15 @@ impl State {
         self.connections.values_mut().filter(move |connection| chosen(connection.ends))
     }
 
+    fn has_filter(&self, from: End, to: End, filter: Filter) -> bool {
+        self.links.get(&(from, to)).is_some_and(|link| link.filter == Some(filter))
+    }
+
+    fn carries(&self, connection: &Connection) -> bool {
+        let (from, to) = connection.direction;
+        !connection.silent && !connection.reset && !self.has_filter(from, to, Filter::DropConnections)
+    }
+
     fn open(&self, from: End, to: End) -> bool {
         let cut = from != to && self.links.get(&(from, to)).is_some_and(|link| link.cut);
         !cut && !self.unpowered.contains(&from) && !self.unpowered.contains(&to)
@@ -209,12 +253,13 @@ impl Handle {
         delay + jitter + if lost { RETRANSMIT } else { Duration::ZERO }
     }
 
-    /// Waits until bytes of this connection pass in this direction.
-    pub async fn passes(&self, outwards: bool) {
+    /// Waits until a write of `write_bytes` passes in this direction. Only the sender's kernel applies the size limit.
+    pub async fn passes(&self, outwards: bool, write_bytes: usize) {
         let (from, to) = (self.from(outwards), self.to(outwards));
-        let lives = |connection: &Connection| !connection.silent && !connection.reset;
-        let heard = |state: &State| state.connections.get(&self.id).is_some_and(lives);
-        self.network.until(|state| state.open(from, to) && heard(state)).await;
+        let is_large = outwards && write_bytes > SMALL_WRITE_BYTES_MAX;
+        let is_dropped = |state: &State| is_large && state.has_filter(from, to, Filter::DropLargeWrites);
+        let heard = |state: &State| state.connections.get(&self.id).is_some_and(|own| state.carries(own));
+        self.network.until(|state| state.open(from, to) && heard(state) && !is_dropped(state)).await;
     }
 
     /// Waits until the connection is reset and the link can deliver the reset.
@@ -257,5 +302,35 @@ impl Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         self.network.state.lock().connections.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn passes(handle: &Handle, write_bytes: usize) -> bool {
+        handle.passes(true, write_bytes).now_or_never().is_some()
+    }
+
+    #[test]
+    fn a_filter_affects_only_its_part_of_the_traffic() {
+        let network = Network::new(&mut SmallRng::seed_from_u64(1));
+        let opened = network.connection(1, 2, true);
+        let accepted = network.connection(1, 2, false);
+
+        network.set_filter(1, 2, Some(Filter::DropConnections));
+        assert!(!passes(&opened, 1) && passes(&accepted, 1));
+        assert!(network.reachable(1, 2).now_or_never().is_none());
+        assert!(network.reachable(2, 1).now_or_never().is_some());
+
+        network.set_filter(1, 2, Some(Filter::DropLargeWrites));
+        assert!(passes(&opened, 1_400) && !passes(&opened, 1_401) && !passes(&accepted, 1_401));
+
+        network.set_filter(1, 2, Some(Filter::RefuseConnections));
+        assert!(opened.reset().now_or_never().is_some() && passes(&accepted, 1_401));
+        assert!(network.refuses(1, 2) && !network.refuses(2, 1));
     }
 }

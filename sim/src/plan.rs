@@ -20,7 +20,7 @@ thread_local! {
     static HEAL_TIME: Cell<Duration> = const { Cell::new(Duration::from_millis(HEAL_MS)) };
 }
 
-/// Moves the timetable, before a run begins; the simulation has one thread.
+/// Moves the timetable; the simulation has one thread.
 pub fn set_heal_time(at: Duration) {
     HEAL_TIME.set(at);
 }
@@ -41,6 +41,8 @@ pub const NODES: u32 = 3;
 pub const MACHINES: u32 = 4;
 /// The node that may join during a run.
 pub const JOINER: u32 = 4;
+/// The rack of each node in a run that loses a rack. The first rack holds a majority of the founders.
+pub const RACKS: [&str; 5] = ["a", "a", "b", "b", "c"];
 /// The Kafka port of every node.
 pub const KAFKA_PORT: u16 = 9092;
 /// The AMQP port of every node.

@@ -10,7 +10,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use crate::draw::{self, Workload, Workloads};
-use crate::fault::Fault;
+use crate::fault::{Fault, LastingFault};
 use crate::plan::{BEGIN_MS, HEAL_MS};
 
 /// The assumed duration of a fault without an explicit end.
@@ -48,6 +48,9 @@ pub struct Setup {
     /// Runs a forked majority instead of the clients and their faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fork: bool,
+    /// Runs this fault with its own clients, instead of the workloads and acts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lasting: Option<LastingFault>,
 }
 
 /// The setup and all acts of a run.
@@ -68,6 +71,21 @@ impl Schedule {
     /// The schedule of a forked majority.
     pub fn fork() -> Self {
         Self { setup: Setup { fork: true, ..Setup::default() }, acts: Vec::new() }
+    }
+
+    /// The schedule of a lasting fault.
+    pub fn lasting(fault: LastingFault) -> Self {
+        Self { setup: Setup { lasting: Some(fault), ..Setup::default() }, acts: Vec::new() }
+    }
+
+    /// The same schedule with every act `by_ms` earlier.
+    pub fn earlier(&self, by_ms: u64) -> Self {
+        let mut schedule = self.clone();
+        for act in &mut schedule.acts {
+            act.at_ms = act.at_ms.saturating_sub(by_ms);
+            act.until_ms = act.until_ms.map(|until_ms| until_ms.saturating_sub(by_ms));
+        }
+        schedule
     }
 
     pub fn has(&self, workload: Workload) -> bool {
@@ -106,6 +124,9 @@ impl Schedule {
 
     /// Describes the schedule in one line.
     pub fn summary(&self) -> String {
+        if let Some(fault) = self.setup.lasting {
+            return format!("schedule of the lasting fault {fault:?}");
+        }
         let damaged = self.damaged().map_or(String::new(), |node| format!(", node {node} damaged for good"));
         let workloads = draw::names(&self.setup.workloads);
         let over = self.healed().as_secs_f64();

@@ -31,13 +31,13 @@ pub struct Options {
     #[command(flatten)]
     draw: DrawOptions,
     /// Workloads and faults from this file instead of the seed's own.
-    #[arg(long, conflicts_with_all = ["workloads", "old_draw"])]
+    #[arg(long, conflicts_with_all = ["workloads", "old_draw", "lasting"])]
     schedule: Option<PathBuf>,
     /// Writes the seed's own schedule to this file and runs nothing.
     #[arg(long)]
     write_schedule: Option<PathBuf>,
     /// Runs a forked majority instead of the clients and their faults.
-    #[arg(long, conflicts_with = "schedule")]
+    #[arg(long, conflicts_with_all = ["schedule", "lasting"])]
     fork: bool,
     /// Ends the run at the first broken promise.
     #[arg(long)]
@@ -63,6 +63,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let schedule = match &options.schedule {
         Some(path) => Schedule::read(path, seed)?,
         None if options.fork => Schedule::fork(),
+        None if let Some(fault) = options.draw.lasting => Schedule::lasting(fault),
         None => nemesis::schedule(seed, NODES, options.draw.workloads(seed)),
     };
     if let Some(path) = &options.write_schedule {
@@ -84,6 +85,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     entropy::seed(seed);
     let mut history = if schedule.setup.fork {
         world::fork::run(seed, history)
+    } else if let Some(fault) = schedule.setup.lasting {
+        world::lasting::run(seed, fault, history)
     } else {
         world::run(seed, &schedule, options.fail_fast, history)
     };

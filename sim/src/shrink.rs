@@ -52,6 +52,7 @@ struct Shrink {
 /// Files that cannot be read or written.
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Options { seed, draw, schedule, into, jobs, options } = options;
+    anyhow::ensure!(draw.lasting.is_none(), "a run with --lasting has only one fault, so there is nothing to shrink");
     let schedule = match schedule {
         Some(path) => Schedule::read(&path, seed)?,
         None => nemesis::schedule(seed, NODES, draw.workloads(seed)),

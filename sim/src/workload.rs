@@ -19,6 +19,7 @@ pub mod queues;
 mod quotas;
 pub mod read;
 pub mod shares;
+pub mod sticky;
 pub mod streams;
 mod subjects;
 pub mod table;

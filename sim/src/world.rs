@@ -3,6 +3,7 @@
 //! Invariant: the seed decides everything. Never reads a real clock.
 
 pub mod fork;
+pub mod lasting;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +22,16 @@ use crate::cluster::{Machine, State, View};
 use crate::disk::Disks;
 use crate::draw::Workload;
 use crate::excuse::Excuses;
-use crate::fault::Fault;
+use crate::fault::{Fault, LastingFault};
 use crate::history::History;
 use crate::history::logins::Credential;
 use crate::lookout::Lookout;
 use crate::net::{CLIENTS, Network};
 use crate::objects::SimObjects;
 use crate::operator::{RoomCall, RoomCalls};
-use crate::plan::{HEAL_MS, MACHINES, NODES, SECRETS, has_secret, heal_time, level_before_upgrade, set_heal_time};
+use crate::plan::{
+    HEAL_MS, MACHINES, NODES, RACKS, SECRETS, has_secret, heal_time, level_before_upgrade, set_heal_time,
+};
 use crate::probe::Probe;
 use crate::process::Order;
 use crate::report::{HOST_FAILED, PROVES_NOTHING};
@@ -46,6 +49,8 @@ use tokio::sync::mpsc;
 
 /// L1 and L2: by now every batch is acknowledged and everything has been read.
 const END: Duration = Duration::from_secs(60);
+/// A time that no run reaches, because each kind of run has its own deadlines.
+const NEVER: Duration = Duration::from_secs(3_600);
 /// The simulated time of one step.
 const TICK: Duration = Duration::from_millis(1);
 /// The panic message that [`Fault::Panic`] causes.
@@ -103,10 +108,12 @@ impl World {
     /// The world of `seed` with its founders running: on the previous release, if binaries are to be exchanged.
     fn new(seed: u64, schedule: &Schedule, history: SharedHistory) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let disks = Disks::new(MACHINES, &mut rng);
+        let has_racks = schedule.setup.lasting == Some(LastingFault::LostRack);
+        let count = if has_racks { RACKS.len() as u32 } else { MACHINES };
+        let disks = Disks::new(count, &mut rng);
         let network = Network::new(&mut rng);
         let mut sim = build(seed, &mut rng);
-        let machines = (1..=MACHINES).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
+        let machines = (1..=count).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
         // A new cluster takes the highest storage level that its nodes announce, so the nodes of the previous release
         // announce the level at which the upgrade must start. Operators request no level between that and the newest.
         let previous = Formats { storage: level_before_upgrade(seed).number(), ..Formats::PREVIOUS };
@@ -125,7 +132,10 @@ impl World {
             archive: objects.clone().map(|objects| ArchiveOperator::new(seed, schedule, objects)),
         };
         for machine in &mut world.machines {
-            machine.has_nats = schedule.has(Workload::Nats);
+            machine.has_nats = schedule.has(Workload::Nats) || schedule.setup.lasting.is_some();
+            if has_racks {
+                machine.rack = Some(RACKS[machine.node as usize - 1]);
+            }
             if let Some(objects) = &objects {
                 machine.archive_to(objects);
             }
@@ -482,7 +492,7 @@ fn build(seed: u64, rng: &mut SmallRng) -> turmoil::Sim<'static> {
     builder
         .epoch(UNIX_EPOCH + Duration::from_millis(EPOCH_MS))
         .rng_seed(seed)
-        .simulation_duration(END + Duration::from_secs(1))
+        .simulation_duration(NEVER)
         .tick_duration(TICK)
         .min_message_latency(TICK)
         .max_message_latency(Duration::from_millis(rng.random_range(2..40)))

@@ -61,6 +61,21 @@ fn a_forked_majority_is_named_and_the_newer_node_keeps_its_logs() {
     }
 }
 
+#[test]
+fn clients_leave_an_isolated_node() {
+    assert!(succeeds(&["seed", "1", "--lasting", "isolation"]), "the lasting isolation of seed 1 fails");
+}
+
+#[test]
+#[ignore = "test-long: slow"]
+fn clients_make_progress_during_every_lasting_fault() {
+    let network = ["isolation", "blocked-port", "refused-port", "blocked-outbound", "large-packets"];
+    let faults = network.into_iter().chain(["hung-disk", "starvation", "lost-rack", "backlog"]);
+    let failed: Vec<&str> =
+        faults.filter(|&fault| !succeeds(&["run", "--seeds", "1..6", "--lasting", fault])).collect();
+    assert!(failed.is_empty(), "these lasting faults fail: {failed:?}");
+}
+
 /// All of them in `make test-long`, and otherwise those that fit into five minutes. The command prints its table
 /// itself; the last line says how many bugs were left out.
 #[test]

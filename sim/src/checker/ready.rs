@@ -11,7 +11,7 @@ use crate::history::History;
 use crate::schedule::Schedule;
 
 /// How long the nodes may take.
-const READY_WITHIN: Duration = Duration::from_secs(10);
+pub const READY_WITHIN: Duration = Duration::from_secs(10);
 
 pub struct EveryNodeReady {
     /// Spans without a fault, longer than [`READY_WITHIN`], in order.

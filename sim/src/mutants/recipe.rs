@@ -7,6 +7,7 @@ use super::kept::KeptRun;
 use crate::archiving;
 use crate::draw::Workload::{self, *};
 use crate::draw::Workloads;
+use crate::fault::LastingFault;
 use crate::nemesis;
 use crate::nemesis::focus::{self, Lane};
 use crate::plan::NODES;
@@ -58,6 +59,10 @@ impl Recipe {
 /// The run that the search tries for `bug` after `attempts` others.
 pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     let seed = (1..u64::MAX).filter(|seed| can_show(bug, *seed)).nth(attempts).expect("many seeds can show a bug");
+    if let Some(fault) = lasting_fault(bug) {
+        return KeptRun { bug, seed, schedule: Schedule::lasting(fault) };
+    }
+
     let Recipe { workloads, lanes } = recipe(bug);
     let schedule = if bug == Bug::ForkUnnoticed {
         Schedule::fork()
@@ -73,6 +78,17 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
         focus::schedule(seed, workloads, &lanes, SHORT_MS.get(attempts).copied().unwrap_or(LONG_MS))
     };
     KeptRun { bug, seed, schedule }
+}
+
+/// The lasting fault that shows `bug`, if it needs one.
+fn lasting_fault(bug: Bug) -> Option<LastingFault> {
+    match bug {
+        Bug::IsolationIgnored => Some(LastingFault::Isolation),
+        Bug::BlockedPortIgnored => Some(LastingFault::BlockedPort),
+        Bug::LargePacketLossIgnored => Some(LastingFault::LargePackets),
+        Bug::BacklogIgnored => Some(LastingFault::Backlog),
+        _ => None,
+    }
 }
 
 /// Whether `seed` picks the kind of queue, stream, transaction, share group or archive that the bug needs.

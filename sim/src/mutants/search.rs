@@ -23,6 +23,8 @@ use crate::trial::Trial;
 const PLANTED_TIMEOUT: Duration = Duration::from_secs(60);
 /// A schedule of so few acts is not shrunk: with several chances to meet its bug, it drifts less.
 const FEW_ACTS: usize = 8;
+/// How much earlier the acts of a drifted schedule are tried again.
+const SHIFTS_MS: [u64; 2] = [7, 23];
 
 pub struct Search {
     pub seeds_max: u64,
@@ -31,6 +33,22 @@ pub struct Search {
 }
 
 impl Search {
+    /// Tries a drifted schedule with slightly different timing, since its seed and faults are known to suit its bug.
+    /// Returns whether that has found the bug and replaced the schedule.
+    pub async fn renew(&self, kept: &KeptRun) -> anyhow::Result<bool> {
+        if kept.schedule.acts.is_empty() {
+            return Ok(false);
+        }
+        let without_shrinking = Self { shrinks_max: 0, ..*self };
+        for shift_ms in SHIFTS_MS {
+            let run = KeptRun { bug: kept.bug, seed: kept.seed, schedule: kept.schedule.earlier(shift_ms) };
+            if without_shrinking.attempt(run).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Replaces the schedules of `bugs`, and returns the bugs that are left without one.
     pub async fn run(&self, mut bugs: Vec<Bug>, has_time: impl Fn() -> bool) -> anyhow::Result<Vec<Bug>> {
         bugs.iter().copied().try_for_each(KeptRun::remove)?;
@@ -50,7 +68,7 @@ impl Search {
                 let Some(bug) = open.min_by_key(|bug| (count(*bug), offset(*bug))) else { break };
                 let number = offset(bug) + count(bug);
                 *started.entry(bug.name()).or_default() += 1;
-                running.push(async move { (bug, self.attempt(bug, number).await) });
+                running.push(async move { (bug, self.attempt(recipe::candidate(bug, number)).await) });
             }
 
             let Some((bug, is_found)) = running.next().await else { break };
@@ -66,9 +84,8 @@ impl Search {
     }
 
     /// Returns whether the attempt has found the bug, and written its schedule.
-    async fn attempt(&self, bug: Bug, number: usize) -> anyhow::Result<bool> {
+    async fn attempt(&self, mut run: KeptRun) -> anyhow::Result<bool> {
         let started = Instant::now();
-        let mut run = recipe::candidate(bug, number);
         let Some(report) = finding(&run, &run.schedule).await else { return Ok(false) };
 
         // Part of a scenario, such as half an upgrade, may fail without the bug.
@@ -79,7 +96,7 @@ impl Search {
             let clean = Trial::of(run.seed).fail_fast().run_with(&run.schedule).await;
             let Some(promise) = clean.promise() else {
                 // A parallel attempt may have found the bug too.
-                KeptRun::remove(bug)?;
+                KeptRun::remove(run.bug)?;
                 run.write()?;
                 run.print_row(report.promise().unwrap_or_default(), started);
                 return Ok(true);

@@ -30,7 +30,7 @@ pub fn schedule(seed: u64, workloads: Workloads, lanes: &[Lane], length_ms: u64)
     }
 
     let heal_ms = (end_ms(&acts) + 1).max(until_ms).min(HEAL_MS);
-    Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), fork: false }, ..Schedule::new(acts) }
+    Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), ..Setup::default() }, ..Schedule::new(acts) }
 }
 
 /// A schedule in which each node in turn is not heard, and gets the answers to its last requests once it is replaced.
@@ -51,7 +51,7 @@ pub fn late_answers(seed: u64, workloads: Workloads) -> Schedule {
             acts.push(act(cut_ms, Fault::Cut { from: node, to: other }));
         }
     }
-    Schedule { setup: Setup { workloads, heal_ms: None, fork: false }, ..Schedule::new(acts) }
+    Schedule { setup: Setup { workloads, ..Setup::default() }, ..Schedule::new(acts) }
 }
 
 /// A schedule in which the archiver is isolated, and stores a partial point with entries that new leaders overrule.
@@ -70,7 +70,7 @@ pub fn overruled_archiver(seed: u64, workloads: Workloads) -> Schedule {
         acts.push(act(cut_ms, Fault::Cut { from: node, to: 1 }));
         acts.push(act(kill_ms, Fault::Kill { node }));
     }
-    Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), fork: false }, ..Schedule::new(acts) }
+    Schedule { setup: Setup { workloads, heal_ms: Some(heal_ms), ..Setup::default() }, ..Schedule::new(acts) }
 }
 
 /// A schedule in which all links lose packets, so that the messages of one connection overtake those of another.
@@ -83,7 +83,7 @@ pub fn lossy_links(workloads: Workloads) -> Schedule {
             acts.push(Act { scenario, at_ms: BEGIN_MS, until_ms: Some(HEAL_MS), fault });
         }
     }
-    Schedule { setup: Setup { workloads, heal_ms: None, fork: false }, ..Schedule::new(acts) }
+    Schedule { setup: Setup { workloads, ..Setup::default() }, ..Schedule::new(acts) }
 }
 
 fn play_lane(lane: Lane, until_ms: u64, rng: &mut SmallRng) -> Vec<Act> {

@@ -4,7 +4,7 @@
 //! On a cluster that begins with an older release, the clients wait until the upgrade is finalized.
 
 mod bucket;
-mod client;
+pub mod client;
 mod impatient;
 mod limits;
 mod notices;

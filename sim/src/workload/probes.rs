@@ -60,7 +60,7 @@ pub async fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, task
     tasks.spawn_local(expiring::run(probe()));
 }
 
-async fn confirming(node: u32) -> anyhow::Result<Connection> {
+pub async fn confirming(node: u32) -> anyhow::Result<Connection> {
     let mut connection = Connection::open(node).await?;
     connection.ask(confirm::Select { no_wait: false }).await?;
     Ok(connection)

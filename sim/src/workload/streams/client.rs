@@ -172,7 +172,7 @@ impl Client {
     }
 }
 
-async fn ask(connection: &mut BufReader<TcpStream>, command: &str) -> anyhow::Result<Reply> {
+pub async fn ask(connection: &mut BufReader<TcpStream>, command: &str) -> anyhow::Result<Reply> {
     let words: Vec<String> = command.split_whitespace().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
     connection.write_all(format!("*{}\r\n{}", words.len(), words.concat()).as_bytes()).await?;
     read(connection).await
