@@ -302,6 +302,13 @@ groups:
         annotations:
           summary: "The free disk space of {{ $value }} nodes is near or below storage.disk_free_bytes_min, so writes are blocked or rejected. `flotilla cluster health` lists the nodes and their largest topics. Add space, or reduce retention."
           runbook: docs/runbook.md#a-disk-is-full
+      - alert: FsyncStuck
+        expr: flotilla_write_running_seconds * on (job, instance) group_left (cluster_id) flotilla:node > 10
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "A write to the disk of {{ $labels.instance }} has been running for more than 10 s. Check the device and the kernel log."
+          runbook: docs/runbook.md#writes-are-slow
       - alert: FsyncSlow
         expr: |
           histogram_quantile(0.99, sum by (cluster_id, instance, le) (

@@ -2,12 +2,14 @@
 //! Invariants: a group is open at most once; only replicas of revision 1 found a group, and only on an unused log.
 
 mod requests;
+mod resign;
 mod restart;
 mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::{GroupId, ReplicaId};
@@ -30,6 +32,11 @@ use crate::state_machine::{Raft, StateMachine};
 use crate::throttle::Throttle;
 use crate::window::Windows;
 use crate::{Error, Group, Kind, Options, Terms, Transport, owner, quarantine};
+
+/// The lowest limit of the disk's queue. It holds several batches, so that the disk stays busy while appends wait.
+const DISK_QUEUE_BYTES_MIN: usize = 16 << 20;
+/// A follower reads no more entries once a write has run for this long.
+const STALLED_WRITE_AGE: Duration = Duration::from_secs(5);
 
 /// The groups of one node. Clones share them.
 #[derive(Clone)]
@@ -300,14 +307,16 @@ impl RaftGroups {
         Ok(reservation)
     }
 
-    /// Bytes queued for the disk. A peer listener reads its next append frame only while they are within its budget.
-    pub fn queued_bytes(&self) -> usize {
-        self.inner.writer.queued_bytes()
+    /// Whether leaders must delay their appends. A leader commits through its followers without its own fsync, so
+    /// waiting for commits does not limit the disk's queue.
+    pub fn is_disk_queue_full(&self) -> bool {
+        self.inner.writer.queued_bytes() >= self.inner.options.disk_queue_bytes_max.max(DISK_QUEUE_BYTES_MIN)
     }
 
-    /// Waits until fewer than `limit` bytes are queued for the disk.
-    pub async fn below(&self, limit: usize) {
-        self.inner.writer.below(limit).await;
+    /// Whether the node must stop reading entries and snapshots from its peers. The size of the disk's queue is not
+    /// sufficient: while a replica waits for its vote to be synced, its requests accumulate inside openraft instead.
+    pub fn is_disk_backlogged(&self) -> bool {
+        self.is_disk_queue_full() || self.inner.reader.write_delay().running >= STALLED_WRITE_AGE
     }
 
     /// [`Options::led_at_shutdown`] for the next process. `None` unless all groups are closed and the store has not

@@ -93,6 +93,8 @@ pub struct Options {
     pub catch_up_bytes_per_second: u64,
     /// After a clean shutdown, the partitions that this node led, with their terms. `None` after a crash.
     pub led_at_shutdown: Option<Terms>,
+    /// The bytes that may wait for the disk before appends are delayed. Values below 16 MiB count as 16 MiB.
+    pub disk_queue_bytes_max: usize,
     /// Is told of the writes to partitions.
     pub fairness: Arc<Fairness>,
 }

@@ -22,7 +22,7 @@ use crate::deferred::Deferred;
 use crate::engine::{Engine, Op, Table};
 use crate::tail::Tails;
 use crate::writer::LogEntry;
-use crate::{Closed, Error, Stats, keys};
+use crate::{Closed, Error, Stats, WriteDelay, keys};
 
 /// Called once when the submission is durable (or written, for rows that need no sync), in submission order, on the
 /// committer's thread: it must be short and must not block.
@@ -57,6 +57,7 @@ impl Change {
 
 struct Submission {
     number: u64,
+    submitted: Instant,
     bytes: usize,
     change: Change,
     done: Done,
@@ -65,6 +66,8 @@ struct Submission {
 #[derive(Default)]
 struct State {
     waiting: VecDeque<Submission>,
+    /// When the first change of the batch that is being written was submitted.
+    batch_submitted: Option<Instant>,
     /// Number of the newest submission; numbers are dense.
     newest: u64,
     deferred: Deferred,
@@ -148,12 +151,19 @@ impl Queue {
         let bytes = change.bytes();
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         state.newest += 1;
-        state.waiting.push_back(Submission { number: state.newest, bytes, change, done });
+        state.waiting.push_back(Submission { number: state.newest, submitted: Instant::now(), bytes, change, done });
         state.newest
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn write_delay(&self) -> WriteDelay {
+        let running = self.stats.committer_write.age();
+        let state = self.state.lock();
+        let oldest = state.batch_submitted.or(state.waiting.front().map(|first| first.submitted));
+        WriteDelay { running, oldest: oldest.map_or(Duration::ZERO, |submitted| submitted.elapsed()) }
     }
 
     /// Waits until fewer than `limit` bytes are queued, or the queue is closed.
@@ -265,6 +275,9 @@ impl Committer {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
+        state.batch_submitted = state.waiting.front().map(|first| first.submitted);
+        self.queue.stats.committer_write.start();
+
         let mut bytes = 0;
         let mut taken = Vec::new();
         while let Some(next) = state.waiting.front() {
@@ -285,6 +298,8 @@ impl Committer {
 
     /// Completes a batch: in order with `Ok`, or closes the committer for good with the error.
     pub fn finish(&mut self, batch: Batch, result: Result<(), Error>, took: Duration) {
+        self.queue.stats.committer_write.stop();
+        self.queue.state.lock().batch_submitted = None;
         self.queue.release(batch.bytes);
 
         let result = if planted::is(Bug::FailedSyncAcknowledged) { Ok(()) } else { result };
@@ -346,4 +361,32 @@ fn put_entry(group: GroupId, entry: LogEntry) -> Op {
     let mut parts = entry.payload.body;
     parts.insert(0, entry.payload.head);
     Op::Put { table: Table::Log, key: keys::log(group, entry.index, entry.term), parts }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::engine::sim::SimDisk;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_write_delay_covers_the_running_write_and_the_time_in_the_queue() {
+        let disk = SimDisk::new(1);
+        let (writer, reader) = crate::open(disk.open(), crate::Options::default()).unwrap();
+        disk.set_sync_min(Duration::from_secs(10));
+        let delay_after = async |seconds: u64| {
+            sleep(Duration::from_secs(seconds) + Duration::from_millis(10)).await;
+            let delay = reader.write_delay();
+            (delay.running.as_secs(), delay.oldest.as_secs())
+        };
+
+        assert_eq!(delay_after(1).await, (0, 0));
+        writer.destroy(GroupId(1), Box::new(|_| {}));
+        assert_eq!(delay_after(4).await, (4, 4));
+        writer.destroy(GroupId(2), Box::new(|_| {}));
+        assert_eq!(delay_after(1).await, (5, 5));
+        assert_eq!(delay_after(7).await, (2, 8), "the second write has waited for the first");
+        assert_eq!(delay_after(9).await, (0, 0));
+    }
 }

@@ -7,8 +7,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
-use crate::{Committer, Error};
+use crate::{Closed, Committer, Error};
 
 #[cfg(feature = "rocks")]
 pub mod rocks;
@@ -127,6 +128,13 @@ pub trait Engine: Send + Sync + 'static {
     /// a job of a closing engine may be dropped unrun.
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()>;
 
+    /// Runs a job that may wait for an fsync. Such jobs run in call order, and never delay the jobs of [`Self::run`].
+    /// The default runs the job inline, which suits only an engine whose methods never block.
+    fn run_housekeeping(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
+        job();
+        Box::pin(std::future::ready(()))
+    }
+
     /// Takes over the committer and drives it until it ends: a thread in the product, a task in the simulation.
     fn drive(self: Arc<Self>, committer: Committer);
 
@@ -146,6 +154,21 @@ pub trait Engine: Send + Sync + 'static {
     fn disk_free(&self) -> Result<u64, Error> {
         self.disk_usage().map(|usage| usage.free)
     }
+}
+
+/// Runs `job` with [`Engine::run_housekeeping`]. A running node uses this for writes that bypass the committer, so that
+/// a hung disk blocks no thread of the runtime. Dropping the future does not cancel a job that has been submitted.
+///
+/// # Errors
+/// The error of `job`, or `Closed` if the job panicked.
+pub async fn housekeeping<T: Send + 'static>(
+    engine: &Arc<dyn Engine>,
+    job: impl FnOnce(&dyn Engine) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (send, receive) = oneshot::channel();
+    let owned = engine.clone();
+    engine.run_housekeeping(Box::new(move || drop(send.send(job(owned.as_ref()))))).await;
+    receive.await.map_err(|_| Error::Closed(Closed::new("a storage housekeeping job panicked")))?
 }
 
 impl ScanLimit {

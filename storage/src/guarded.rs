@@ -29,7 +29,9 @@ impl Guarded {
 
 impl Engine for Guarded {
     fn write(&self, ops: &[Op], sync: bool) -> Result<(), Error> {
+        self.queue.stats.direct_write.start();
         let written = self.engine.write(ops, sync);
+        self.queue.stats.direct_write.stop();
         if sync { written.inspect_err(|error| self.close(error)) } else { written }
     }
 
@@ -55,6 +57,10 @@ impl Engine for Guarded {
 
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
         self.engine.run(job)
+    }
+
+    fn run_housekeeping(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
+        self.engine.run_housekeeping(job)
     }
 
     fn drive(self: Arc<Self>, committer: Committer) {

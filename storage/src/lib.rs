@@ -46,7 +46,7 @@ pub use error::{Closed, Error};
 pub use identity::{Identity, Owner};
 pub use keys::RowKind;
 pub use reader::Reader;
-pub use stats::Stats;
+pub use stats::{Stats, WriteDelay};
 pub use writer::{LogEntry, Row, Writer};
 
 use std::sync::Arc;
@@ -82,7 +82,7 @@ pub fn open(engine: Arc<dyn Engine>, options: Options) -> Result<(Writer, Reader
     derived::clear_orphans(engine.as_ref())?;
     let tails = Arc::new(tail::Tails::load(engine.as_ref(), options.tail_bytes)?);
     let (queue, committer) = committer::queue(tails.clone(), engine.clone(), options.batch_bytes);
-    let reader = Reader::new(engine.clone(), tails.clone(), options.aside_pauses);
+    let reader = Reader::new(engine.clone(), tails.clone(), queue.clone(), options.aside_pauses);
     let writer = Writer::new(queue, tails);
     engine.drive(committer);
     Ok((writer, reader))

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -13,11 +14,12 @@ use model::command::Payload;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::engine::{DiskUsage, Engine, ScanLimit, Table};
+use crate::committer::Queue;
+use crate::engine::{DiskUsage, Engine, ScanLimit, Table, housekeeping};
 use crate::reread::RereadCache;
 use crate::tail::Tails;
 use crate::writer::LogEntry;
-use crate::{Error, RowKind, keys};
+use crate::{Error, RowKind, Stats, WriteDelay, keys};
 
 /// How often a read starts over because a truncation or purge raced it.
 const ATTEMPTS: usize = 100;
@@ -35,14 +37,17 @@ const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 pub struct Reader {
     engine: Arc<dyn Engine>,
     tails: Arc<Tails>,
+    queue: Arc<Queue>,
     rereads: Arc<RereadCache>,
+    /// The last result of [`Self::measure_disk_use`].
+    used_bytes: Arc<AtomicU64>,
     /// See [`crate::Options::aside_pauses`].
     aside_pauses: u32,
 }
 
 impl Reader {
-    pub(crate) fn new(engine: Arc<dyn Engine>, tails: Arc<Tails>, aside_pauses: u32) -> Self {
-        Reader { engine, tails, rereads: Arc::default(), aside_pauses }
+    pub(crate) fn new(engine: Arc<dyn Engine>, tails: Arc<Tails>, queue: Arc<Queue>, aside_pauses: u32) -> Self {
+        Reader { engine, tails, queue, rereads: Arc::default(), used_bytes: Arc::default(), aside_pauses }
     }
 
     /// The entries in `from..to`, as far as the log has them, until `max_bytes` of payload; one at least if there is
@@ -248,12 +253,32 @@ impl Reader {
         self.tails.cached_bytes()
     }
 
-    /// Space taken and left on the device.
+    /// How long the unfinished writes have waited. Never blocks on the device.
+    pub fn write_delay(&self) -> WriteDelay {
+        self.queue.write_delay()
+    }
+
+    /// The counters of this store. Unlike a `Reader`, they do not keep the engine open.
+    pub fn stats(&self) -> Arc<Stats> {
+        self.queue.stats.clone()
+    }
+
+    /// Measures the bytes that the store occupies. This lists the data directory, which can wait for a hung write.
+    ///
+    /// # Errors
+    /// `Io`, or `Closed` while the engine shuts down.
+    pub async fn measure_disk_use(&self) -> Result<u64, Error> {
+        let used = housekeeping(&self.engine, |engine| engine.disk_usage()).await?.used;
+        self.used_bytes.store(used, Relaxed);
+        Ok(used)
+    }
+
+    /// The space left on the device, and the space taken at the last [`Self::measure_disk_use`].
     ///
     /// # Errors
     /// `Io`.
     pub fn disk_usage(&self) -> Result<DiskUsage, Error> {
-        self.engine.disk_usage()
+        Ok(DiskUsage { used: self.used_bytes.load(Relaxed), free: self.disk_free()? })
     }
 
     /// Space left on the device. Costs next to nothing.

@@ -1,8 +1,11 @@
 //! What the committer did, as counters that a metrics exporter reads. One object per store, no global state.
-//! Invariant: counters only grow (`tail_bytes` is the one gauge); relaxed reads may be a moment apart from each other.
+//! Invariant: counters only grow (`tail_bytes` is a gauge); relaxed reads may be a moment apart from each other.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Upper bounds of the histogram buckets: powers of two from 1; the last bucket has no bound.
 const BUCKETS: usize = 32;
@@ -41,6 +44,33 @@ impl Histogram {
     }
 }
 
+/// How long the committer's unfinished writes have waited for the disk. Both durations are zero when it is idle.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteDelay {
+    /// The age of the running write, including its fsync.
+    pub running: Duration,
+    /// The age of the oldest submission that has not completed.
+    pub oldest: Duration,
+}
+
+/// Measures the age of a running write.
+#[derive(Debug, Default)]
+pub(crate) struct WriteTimer(Mutex<Option<Instant>>);
+
+impl WriteTimer {
+    pub(crate) fn start(&self) {
+        *self.0.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn stop(&self) {
+        *self.0.lock() = None;
+    }
+
+    pub(crate) fn age(&self) -> Duration {
+        self.0.lock().map_or(Duration::ZERO, |started| started.elapsed())
+    }
+}
+
 /// Counters of one store.
 #[derive(Debug, Default)]
 pub struct Stats {
@@ -62,9 +92,17 @@ pub struct Stats {
     pub tail_entries: AtomicU64,
     /// Bytes in the tail cache, including overhead.
     pub tail_bytes: AtomicU64,
+    pub(crate) committer_write: WriteTimer,
+    /// Times the writes that bypass the committer.
+    pub(crate) direct_write: WriteTimer,
 }
 
 impl Stats {
+    /// The age of the oldest running write, whether or not it bypasses the committer. Zero if no write is running.
+    pub fn running_write_age(&self) -> Duration {
+        self.committer_write.age().max(self.direct_write.age())
+    }
+
     pub(crate) fn committed(&self, sync: bool, took: Duration, bytes: usize, submissions: usize) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let durations = if sync { &self.sync_us } else { &self.write_us };

@@ -567,6 +567,19 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
 
+  - name: one fsync never returns, and another disk is only slow
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_write_running_seconds{job="pods", instance="a1"}', values: 0+60x5 }
+      - { series: 'flotilla_write_running_seconds{job="pods", instance="b1"}', values: 2x5 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="FsyncStuck", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id, instance) (ALERTS{alertname="FsyncStuck", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{cluster_id="a", instance="a1"}', value: 1 }]
+
   - name: one fsync in fifty is slow, and one in two hundred
     interval: 1m
     input_series:

@@ -1,6 +1,8 @@
 //! `flotilla server`: one node in this process until SIGTERM, SIGINT or the end of its parent.
 //! Owns the real seams and the runtime; everything else is `node::run`.
 
+mod shutdown;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -14,9 +16,8 @@ use node_core::config::{ArchiveConfig, Config, Extras, Limits, Storage};
 use node_core::seams::files::Files;
 use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Rocks, Seams, Stop};
 use node_core::{Doors, Error, Node, telemetry};
-use tokio::io::AsyncReadExt;
-use tokio::signal::unix::{SignalKind, signal};
 
+use self::shutdown::Watchdog;
 use super::{check, credentials, output};
 
 /// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
@@ -149,29 +150,21 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     leave_files_to_the_store(&mut node.limits);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
     let data = node.data.clone();
+    let (watchdog, stop) = Watchdog::start(options.parent_pipe)?;
     let result = runtime.block_on(async {
-        let (stopper, stop) = Stop::channel();
-        let watch = tokio::spawn(async move {
-            let reason = stop_reason(options.parent_pipe).await;
-            tracing::info!(reason, "stopping");
-            stopper.stop();
-        });
         let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive, on_failure };
-        let result = Box::pin(serve(node, extras, doors, &stop)).await;
-        watch.abort();
-        result
+        Box::pin(serve(node, extras, doors, &stop, &watchdog)).await
     });
     runtime.shutdown_background();
     // After these errors the store was never opened here: another process holds its lock.
     let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
-    if !never_opened && !Rocks::wait_closed(&data) {
-        tracing::warn!("the storage engine is still open at process exit");
-    }
+    let is_closed = never_opened || watchdog.wait_closed(&data);
     if let Err(Error::Storage(storage::Error::Condemned(why))) = &result {
         eprintln!("error: {why}");
         return Ok(ExitCode::from(FOLDER_REFUSED));
     }
     result?;
+    anyhow::ensure!(is_closed, shutdown::ABANDONED);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -188,10 +181,11 @@ impl EngineFactory for RocksAndS3 {
     }
 }
 
-async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop) -> Result<(), Error> {
+async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop, watchdog: &Watchdog) -> Result<(), Error> {
     let data = config.data.clone();
     let seams = Seams { engine: Arc::new(RocksAndS3), ..Seams::real() };
     let node = Node::start(config, extras, seams, doors).await?;
+    watchdog.observe(node.storage_stats());
     // The node holds the folder's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
         tracing::warn!(%error, "cannot write admin.token, so commands cannot authenticate with this node's token");
@@ -212,24 +206,4 @@ fn leave_files_to_the_store(limits: &mut Limits) {
         );
         limits.connections_max = for_clients;
     }
-}
-
-/// Waits for a reason to stop.
-async fn stop_reason(parent_pipe: bool) -> &'static str {
-    let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        return "cannot install signal handlers";
-    };
-    tokio::select! {
-        _ = terminate.recv() => "SIGTERM",
-        _ = interrupt.recv() => "SIGINT",
-        () = parent_gone(), if parent_pipe => "the parent process exited",
-    }
-}
-
-/// Ends when standard input does.
-async fn parent_gone() {
-    let mut stdin = tokio::io::stdin();
-    let mut buffer = [0; 64];
-    while stdin.read(&mut buffer).await.is_ok_and(|count| count > 0) {}
 }

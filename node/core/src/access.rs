@@ -278,7 +278,8 @@ impl Access {
             drop(image);
             if security.changes > recorded.changes && security.switches != recorded.switches {
                 recorded = Recorded { changes: security.changes, switches: security.switches };
-                if let Err(error) = storage::switches::write(disk.as_ref(), recorded) {
+                let saved = storage::engine::housekeeping(&disk, move |disk| storage::switches::write(disk, recorded));
+                if let Err(error) = saved.await {
                     tracing::error!(%error, "cannot save the cluster's security settings in the data directory");
                 }
             }

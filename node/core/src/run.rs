@@ -40,6 +40,9 @@ pub use doors::{Door, DoorContext, Doors};
 /// How often a stopping node transfers leaderships again while it answers its last requests.
 const LEAVE_AGAIN: Duration = Duration::from_millis(100);
 
+/// How long a stopping node waits for the disk to record the clean shutdown.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// Why a node does not start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -204,6 +207,11 @@ impl Node {
         self.addresses
     }
 
+    /// The counters of the node's store, which stay readable during and after the shutdown.
+    pub fn storage_stats(&self) -> Arc<storage::Stats> {
+        self.rooms.reader.stats()
+    }
+
     /// Makes one partition's actor panic: fault drills and tests.
     pub async fn panic(&self, group: GroupId) {
         if let Some(tree) = &*self.tree.lock().await {
@@ -248,10 +256,8 @@ impl Node {
             self.background.shutdown().await;
 
             let in_order = led.is_some();
-            let engine = self.engine.as_ref();
             if let Some(led) = led
-                && let Err(error) = memory::write(self.rooms.peers.directory(), engine)
-                    .and_then(|()| storage::identity::note_clean_shutdown(engine, led))
+                && let Err(error) = record_clean_shutdown(&self.rooms, &self.engine, led).await
             {
                 tracing::warn!(
                     %error,
@@ -288,6 +294,20 @@ impl Node {
             () = leaving => {}
         }
     }
+}
+
+async fn record_clean_shutdown(
+    rooms: &Rooms,
+    engine: &Arc<dyn storage::Engine>,
+    led: raft::Terms,
+) -> Result<(), storage::Error> {
+    let directory = rooms.peers.directory().clone();
+    let recording = storage::engine::housekeeping(engine, move |engine| {
+        memory::write(&directory, engine)?;
+        storage::identity::note_clean_shutdown(engine, led)
+    });
+    let in_time = tokio::time::timeout(LAST_WRITE_TIMEOUT, recording).await;
+    in_time.map_err(|_| storage::Error::Io("the disk does not complete writes".to_owned()))?
 }
 
 impl Drop for Node {

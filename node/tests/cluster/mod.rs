@@ -9,6 +9,7 @@ mod consumers;
 mod digests;
 mod forks;
 mod forming;
+mod hung_disks;
 mod inspecting;
 mod lag;
 mod markers;

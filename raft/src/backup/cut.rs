@@ -227,9 +227,15 @@ impl Cut {
             Content::Log { base: Some(base), is_catching_up, .. } => {
                 // A checkpoint that lacks records is installed only if a later entry is said to make up for them.
                 let covered = if *is_catching_up { self.last.max(base + 1) } else { self.last };
-                // The checkpoint's rows may still be queued.
-                settled(self.group.writer()).await?;
-                let read = checkpoint::read(self.group.reader(), self.group.id(), *base, covered)?;
+                let stored = || checkpoint::read(self.group.reader(), self.group.id(), *base, covered);
+                // The checkpoint's rows may still be queued. Wait for the disk only then, because its writes may hang.
+                let read = match stored() {
+                    Ok(read) => read,
+                    Err(_) => {
+                        settled(self.group.writer()).await?;
+                        stored()?
+                    }
+                };
                 Ok(read.meta.last_log_id.map(|last| frame(Position::from(&last), read.snapshot)))
             }
         }

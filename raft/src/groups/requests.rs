@@ -1,6 +1,8 @@
 //! Answers the Raft requests of other nodes: checks each request and hands it to the replica that it names.
 //! Invariant: requests reach a group in the order of the calls of `handle`.
 
+use std::time::Duration;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::planted::{self, Bug};
@@ -14,6 +16,10 @@ use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
 use crate::{Error, Frame, Group};
+
+/// All requests are rejected once a write has run for this long. Otherwise, the heartbeats for a replica that waits for
+/// the disk would accumulate without limit. The limit is high so that a stall of all disks causes no elections.
+const HUNG_WRITE_AGE: Duration = Duration::from_secs(30);
 
 impl RaftGroups {
     /// Answers a peer's request. The request is queued for its group during the call, before the future is polled, so
@@ -32,7 +38,7 @@ impl RaftGroups {
         if open.replica() != request.to {
             return refuse(Refusal::OtherReplica(open.replica()));
         }
-        if open.quarantined().is_some() {
+        if open.quarantined().is_some() || self.inner.reader.write_delay().running >= HUNG_WRITE_AGE {
             return refuse(Refusal::Stopped);
         }
         if let Call::Append(head) = &request.call

@@ -1,5 +1,6 @@
 //! The RocksDB engine; its tuning is in `options`. Never used in the simulation.
-//! Owns the crate's only threads: the committer, a pool for blocking reads, the reclaimer and the write watchdog.
+//! Owns the crate's only threads: the committer, a pool for blocking reads, a thread for housekeeping, the
+//! reclaimer and the write watchdog.
 //! Invariants: one process has the folder open (`synced` is its lock); iterators live for one call, since they pin
 //! files.
 
@@ -58,6 +59,7 @@ pub struct RocksEngine {
     watchdog: watchdog::Watchdog,
     /// Declared after `db` and `watchdog`, so that the folder's lock is released only after RocksDB has closed.
     synced: synced::Synced,
+    housekeeping: Sender<Job>,
     /// `None` only while dropping, so that the threads end.
     jobs: Option<Sender<Job>>,
     reclaims: Option<Sender<reclaim::Range>>,
@@ -87,7 +89,8 @@ impl RocksEngine {
         synced.check(db.latest_sequence_number())?;
 
         let threads = Threads::default();
-        let jobs = start_readers(&threads, options.read_threads)?;
+        let jobs = start_pool(&threads, "storage-read", options.read_threads)?;
+        let housekeeping = start_pool(&threads, "storage-misc", 1)?;
         let (reclaims, ranges) = channel();
         let values = Arc::new(ValueLog::open(path)?);
         let reclaimer = reclaim::start(&threads, db.clone(), values.clone(), ranges, reclaim::delay(path, &options))?;
@@ -105,6 +108,7 @@ impl RocksEngine {
             memtables,
             values,
             synced,
+            housekeeping,
             jobs: Some(jobs),
             reclaims: Some(reclaims),
             reclaimer: Some(reclaimer),
@@ -340,17 +344,11 @@ impl Engine for RocksEngine {
     }
 
     fn run(&self, job: Job) -> BoxFuture<()> {
-        let (send, receive) = oneshot::channel();
-        let job: Job = Box::new(move || {
-            job();
-            // The receiver is gone if the read was cancelled.
-            send.send(()).ok();
-        });
-        if let Some(jobs) = &self.jobs {
-            // If the send fails, the job is dropped and its caller sees that.
-            drop(jobs.send(job));
-        }
-        Box::pin(async move { drop(receive.await) })
+        submit(self.jobs.as_ref(), job)
+    }
+
+    fn run_housekeeping(&self, job: Job) -> BoxFuture<()> {
+        submit(Some(&self.housekeeping), job)
     }
 
     fn drive(self: Arc<Self>, mut committer: Committer) {
@@ -461,15 +459,30 @@ fn next_batch(committer: &mut Committer, threads: &Threads) -> Option<crate::com
     }
 }
 
+/// Sends a job to a pool. The future ends when the job has run or has been dropped.
+fn submit(pool: Option<&Sender<Job>>, job: Job) -> BoxFuture<()> {
+    let (send, receive) = oneshot::channel();
+    let job: Job = Box::new(move || {
+        job();
+        // The receiver is gone if the caller has stopped waiting.
+        send.send(()).ok();
+    });
+    if let Some(pool) = pool {
+        // If the send fails, the job is dropped and its caller sees that.
+        drop(pool.send(job));
+    }
+    Box::pin(async move { drop(receive.await) })
+}
+
 /// Starts threads that run jobs until the returned sender is dropped.
-fn start_readers(threads: &Threads, count: usize) -> Result<Sender<Job>, Error> {
+fn start_pool(threads: &Threads, name: &str, count: usize) -> Result<Sender<Job>, Error> {
     let (jobs, queue) = channel::<Job>();
     let queue = Arc::new(Mutex::new(queue));
     for number in 0..count.max(1) {
         let queue = queue.clone();
-        threads.spawn(&format!("storage-read-{number}"), move || {
+        threads.spawn(&format!("{name}-{number}"), move || {
             while let Some(job) = next_job(&queue) {
-                // A read that panics fails for its caller only.
+                // A job that panics fails for its caller only.
                 drop(catch_unwind(AssertUnwindSafe(job)));
             }
         })?;

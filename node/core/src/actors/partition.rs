@@ -1,14 +1,16 @@
 //! The actor of one partition replica: opens its Raft group, admits appends, proposes all that waits in one turn.
 //! Owns the replica's entry in the router. Bounded by the node's append budget, which is taken before proposing.
+//! Appends stay in the inbox while the disk's queue is full.
 //! Invariant: jobs are proposed in the order of the inbox; every job is answered, whatever happens.
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
+use model::command::Payload;
 use model::planted::{self, Bug};
-use model::{GroupId, ReplicaId};
+use model::{GroupId, NodeId, ReplicaId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use raft::{Kind, ProposeError};
+use raft::{Kind, ProposeError, Proposed};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -31,6 +33,10 @@ const TURN_BATCHES: usize = 2048;
 const BUDGET_HELD_MAX: Duration = Duration::from_secs(5);
 /// How long appends are held after the quorum fell silent: as long as a node counts as paused.
 const HELD_MAX: Duration = Duration::from_secs(5);
+/// How often an undecided proposal checks whether another node has become the leader.
+const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a replaced leader waits to learn the outcome of a proposal, which saves its producers a retry.
+const REPLACED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an opened group without a live quorum holds its opening permit.
 const OPENING: Duration = Duration::from_millis(300);
@@ -344,6 +350,29 @@ impl Partition {
         }));
     }
 
+    /// Proposes `payloads` during the call. Their outcome is reported as unknown if another node takes over and this
+    /// replica does not learn the outcome, for example because its disk hangs.
+    ///
+    /// A lost quorum does not end the wait. This replica could resume in the same term, and a queue recognizes a resent
+    /// publish only after a change of the term.
+    fn propose_until_replaced(
+        &self,
+        local: &LocalPartition,
+        term: u64,
+        payloads: Vec<Payload>,
+    ) -> impl Future<Output = Vec<Result<Proposed, ProposeError>>> + use<> {
+        let count = payloads.len();
+        let decided = local.raft().propose(payloads);
+        let replaced = until_replaced(Arc::downgrade(&self.context), local.group(), term);
+        async move {
+            tokio::select! {
+                biased;
+                outcomes = decided => outcomes,
+                leader = replaced => vec![Err(ProposeError::Lost { leader: Some(leader) }); count],
+            }
+        }
+    }
+
     /// Proposes the queued appends once [`Linger`] finds them large or old enough.
     async fn propose(&self, myself: &ActorRef<Message>, state: &mut State) {
         loop {
@@ -364,6 +393,9 @@ impl Partition {
                 }
                 return;
             }
+            if self.context.groups.is_disk_queue_full() {
+                return self.try_again_at(Instant::now() + CHECK_INTERVAL, myself, state);
+            }
             let jobs = self.inbox.take(TURN_BYTES, TURN_BATCHES);
             if jobs.is_empty() {
                 return;
@@ -382,7 +414,7 @@ impl Partition {
             let now = self.context.clock.now();
             let entries = pack(jobs, state.local.raft().partition(|log| time_for(log, now)).unwrap_or(now));
             let (payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
-            let decided = state.local.raft().propose(payloads);
+            let decided = self.propose_until_replaced(&state.local, role.term, payloads);
             state.linger.proposed(bytes);
 
             let actor = myself.clone();
@@ -407,6 +439,21 @@ impl Partition {
                 }
                 let _stopping = actor.cast(Message::Decided { bytes, took, waiting });
             }));
+        }
+    }
+}
+
+/// Returns the new leader, [`REPLACED_TIMEOUT`] after another node is known to lead `group` in a term after `term`.
+/// The reference is weak, so that an undecided proposal does not keep the Raft groups of a killed node running.
+async fn until_replaced(context: Weak<Context>, group: GroupId, term: u64) -> NodeId {
+    loop {
+        sleep(REPLACED_CHECK_INTERVAL).await;
+        let Some(context) = context.upgrade() else { continue };
+        let leader = context.router.leader(group);
+        if let Some(node) = leader.node.filter(|node| *node != context.node && leader.term > term) {
+            drop(context);
+            sleep(REPLACED_TIMEOUT).await;
+            return node;
         }
     }
 }

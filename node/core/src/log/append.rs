@@ -11,7 +11,7 @@ use model::machine::{AppendError, TransactionRefusal};
 use model::record::BatchFacts;
 use model::transaction::{self, End, ProducerEpoch, Step};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use wire::kafka::batch::Marker;
 
 use super::{AppendRequest, AppendResult, Log};
@@ -23,6 +23,10 @@ type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 
 /// How long the sender of a marker waits for its commit.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a producer waits for a replica that has no quorum. It exceeds the time for which the partition's actor
+/// holds appends, so the actor rejects those first, in their order.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Lower in this crate's tests, so that they reach it.
 pub(super) const ABORTED_MAX: usize = if cfg!(test) { 40 } else { ABORTED_TRANSACTIONS_MAX };
 
@@ -48,9 +52,15 @@ impl Log {
         let outcome = self.enqueue(&local, request.batches, request.begin.map(Step::Begin).map(note_of))?;
 
         // The timeout starts with this call, not with the first poll.
-        let deadline = Instant::now() + timeout;
+        let enqueued_at = Instant::now();
         Ok(Box::pin(async move {
-            let appended = log.committed(partition, outcome, deadline).await.map(|committed| {
+            // An abandoned job keeps its place in the log and its share of the budget, as it does after a timeout.
+            let decided = tokio::select! {
+                biased;
+                decided = log.committed(partition, outcome, enqueued_at + timeout) => decided,
+                () = until_quorum_is_lost(&local, enqueued_at) => Err(log.refusal(partition, Refused::Unknown(None))),
+            };
+            let appended = decided.map(|committed| {
                 local.traffic().produced_bytes.inc_by(bytes as u64);
                 local.traffic().produced_records.inc_by(records);
                 appended(&local, committed)
@@ -154,6 +164,15 @@ impl Log {
             Refused::Busy => Error::Busy,
             Refused::Stopped(why) => Error::Unavailable(why),
         }
+    }
+}
+
+/// Ends once an append has waited for [`NO_QUORUM_TIMEOUT`], and no quorum has answered the replica for as long.
+async fn until_quorum_is_lost(local: &LocalPartition, enqueued_at: Instant) {
+    let had_quorum = || local.raft().metrics().quorum_acked_ago.is_some_and(|ago| ago < NO_QUORUM_TIMEOUT);
+    sleep_until(enqueued_at + NO_QUORUM_TIMEOUT).await;
+    while local.role().leads || had_quorum() {
+        sleep(QUORUM_CHECK_INTERVAL).await;
     }
 }
 

@@ -388,6 +388,10 @@ async fn write_answers(
 
 impl Server {
     async fn take_budget(&self, lane: Lane, length: usize) -> Option<OwnedSemaphorePermit> {
+        while matches!(lane, Lane::Append | Lane::AppendBulk | Lane::Snapshot) && self.services.is_disk_backlogged() {
+            tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+        }
+
         let budget = match lane {
             Lane::Append | Lane::AppendBulk => &self.append_budget,
             Lane::Queue | Lane::QueueBulk => &self.queue_budget,

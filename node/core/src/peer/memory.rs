@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use storage::engine::housekeeping;
 use storage::peers::{self, Disks};
 use storage::runs::{self, Runs};
 use storage::{Engine, Error};
@@ -21,13 +22,9 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
         if known != written {
             written = known;
             let directory = directory.clone();
-            let store = engine.clone();
-            let write = move || {
-                if let Err(error) = write(&directory, store.as_ref()) {
-                    tracing::debug!(%error, "failed to store the sync positions of the other nodes");
-                }
-            };
-            engine.run(Box::new(write)).await;
+            if let Err(error) = housekeeping(&engine, move |engine| write(&directory, engine)).await {
+                tracing::debug!(%error, "failed to store the sync positions of the other nodes");
+            }
         }
     }
 }

@@ -24,10 +24,7 @@ pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Sto
     let error = tokio::select! {
         biased;
         error = store_failure(&parts) => error,
-        reason = parts.context.peers.directory().condemned() => match parts.bootstrap.condemn(&reason) {
-            Ok(()) => Error::Storage(storage::Error::Condemned(reason)),
-            Err(error) => error.into(),
-        },
+        reason = parts.context.peers.directory().condemned() => condemn(&parts, reason).await,
         Err(error) = join(&parts, &tree, &stop) => error,
     };
 
@@ -35,6 +32,15 @@ pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Sto
     let reason = error.to_string();
     let _node_is_gone = report.send(error);
     parts.rooms.tasks.fail(reason);
+}
+
+/// Marks the data directory as unusable, and returns the error with which the node stops.
+async fn condemn(parts: &Parts, reason: String) -> Error {
+    let bootstrap = parts.bootstrap.clone();
+    match storage::engine::housekeeping(&parts.engine, move |_| bootstrap.condemn(&reason).map(|()| reason)).await {
+        Ok(reason) => Error::Storage(storage::Error::Condemned(reason)),
+        Err(error) => error.into(),
+    }
 }
 
 async fn store_failure(parts: &Parts) -> Error {

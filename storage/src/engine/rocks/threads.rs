@@ -75,6 +75,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn blocked_housekeeping_delays_neither_the_runtime_nor_reads() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = RocksOptions { read_threads: 1, ..RocksOptions::default() };
+        let engine = RocksEngine::open(folder.path(), options).unwrap();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let blocked = engine.run_housekeeping(Box::new(move || released.recv_timeout(WAIT_TIMEOUT).unwrap()));
+
+        engine.run(Box::new(|| {})).await;
+        release.send(()).expect("the housekeeping job is still waiting");
+        blocked.await;
+    }
+
+    #[tokio::test]
     async fn a_read_that_panics_costs_no_thread() {
         let folder = tempfile::tempdir().unwrap();
         let options = RocksOptions { read_threads: 1, ..RocksOptions::default() };
