@@ -143,6 +143,10 @@ bugs! {
     GapJoined = "a cut that begins after the archive's end is joined to the earlier pieces (the purged entries are in no point)",
     PointBuildsOnUnapplied = "a point builds on entries that a partial point holds beyond the applied ones (a later leader has overruled them)",
     MeterPerConnection = "each connection has a meter of its own (a client multiplies its quota by connecting again)",
+    IsolationIgnored = "a node that has lost all its peers keeps its clients (they wait although a healthy majority exists)",
+    BlockedPortIgnored = "a node whose peer port is blocked keeps leading (the other nodes cannot forward their clients' requests)",
+    LargePacketLossIgnored = "a node whose links drop large packets keeps leading (heartbeats renew its lease, but it commits nothing)",
+    BacklogIgnored = "a restarted node reports ready before it has caught up (stopping another node then stalls writes)",
 }
 
 impl Bug {

@@ -5,6 +5,8 @@ mod ask;
 mod context;
 mod current;
 mod error;
+pub(crate) mod forwarding;
+mod image_checks;
 mod pace;
 mod pattern;
 mod policies;
@@ -22,7 +24,7 @@ use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::peer::clock::SharedClock;
-use crate::router::{AppendBudget, LocalPartition, Router};
+use crate::router::{AppendBudget, LocalPartition, Router, Verdicts};
 use crate::tasks::Tasks;
 
 pub use ask::{AskError, Gathered};
@@ -81,8 +83,7 @@ pub(crate) struct Conditions {
     /// The disk of another live node is nearly full.
     others_low: AtomicBool,
     stopping: AtomicBool,
-    /// When [`Base::check_image`] last had to ask, and its result.
-    image_checked: tokio::sync::Mutex<Option<(tokio::time::Instant, bool)>>,
+    image_checks: image_checks::ImageChecks,
 }
 
 impl Base {
@@ -152,6 +153,11 @@ impl Base {
         };
         let down = voters.iter().filter(|voter| is_down(**voter)).count();
         down > 0 && down * 2 >= voters.len()
+    }
+
+    /// Says which running nodes are slow or have failed.
+    pub fn verdicts(&self) -> &Verdicts {
+        self.router.verdicts()
     }
 
     /// Whether `node` is this node or has sent a heartbeat recently.
@@ -255,9 +261,9 @@ impl Base {
     }
 
     /// Updates the metric of used disk space, which reads the size of every file.
-    pub fn measure_disk_use(&self) {
-        let Ok(usage) = self.reader.disk_usage() else { return };
-        self.metrics.storage.disk_used_bytes.set(i64::try_from(usage.used).unwrap_or(i64::MAX));
+    pub async fn measure_disk_use(&self) {
+        let Ok(used) = self.reader.measure_disk_use().await else { return };
+        self.metrics.storage.disk_used_bytes.set(i64::try_from(used).unwrap_or(i64::MAX));
     }
 
     /// Whether this node belongs to a cluster, and when that changes.

@@ -8,6 +8,7 @@
 //! # Failover
 //! When a node's heartbeats stop, the surviving voters of the groups that it led campaign one after another
 //! (`failover`, ADR 015). After a clean shutdown, each partition's previous leader campaigns first (ADR 013).
+//! A node that sends heartbeats but makes no progress gives up its leaderships itself (`judge`, ADR 039).
 //!
 //! # Replica changes
 //! A partition's leader changes its Raft membership step by step toward the replicas that the metadata image lists
@@ -20,6 +21,7 @@
 //! busy, at fixed log indexes (`raft::digests`). Every node compares these checksums (`digests`). A difference is only
 //! reported, because a checksum cannot tell which replica is right.
 mod auto_create;
+mod backlog;
 pub mod bootstrap;
 mod channels;
 mod clients;
@@ -31,11 +33,13 @@ pub(crate) mod failover;
 mod features;
 mod fleet;
 mod health_log;
+pub(crate) mod judge;
 mod keep;
 mod leadership;
 mod leaving;
 mod node_state;
 mod operations;
+mod outage;
 pub mod outcome;
 mod questions;
 mod quotas;
@@ -59,6 +63,7 @@ use crate::access::{Access, Alter, Caller, Forbidden, Guarded, Permit};
 use crate::base::Base;
 use crate::log_limit::LogLimit;
 
+pub use crate::router::{NodeFault, Verdict, Verdicts};
 pub use crate::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
 pub use crate::rpc::questions::{Channels, Member, NodeState, Quorum};
@@ -71,6 +76,7 @@ pub use features::{FeatureChange, FeatureReport};
 pub use leadership::TransferError;
 pub use leaving::DrainPlan;
 pub use operations::NotBegun;
+pub use outage::{Outage, OutageWatch, is_withdrawn};
 pub use rules::{Decision, MissingRight};
 pub use security::{NotSecured, Secured, SecuritySwitch, SwitchChange};
 pub use two_replicas::{RAISE_REPLICAS, some_topics, two_replicas_warning};

@@ -295,6 +295,9 @@ impl Collector for Store {
         counter("cold_entries", "Log entries read from the store", &stats.cold_entries)?;
         counter("aside_bytes", "Bytes of old log entries read at low priority", &stats.aside_bytes)?;
         counter("tail_entries", "Log entries read from the tail cache", &stats.tail_entries)?;
+        let age = ConstGauge::new(stats.running_write_age().as_secs_f64());
+        let help = "Age of the running write to the store, including its fsync, or 0 if no write is running";
+        age.encode(encoder.encode_descriptor("write_running", help, Some(&Unit::Seconds), age.metric_type())?)?;
         let cached = ConstGauge::new(stats.tail_bytes.load(Ordering::Relaxed) as i64);
         let descriptor = encoder.encode_descriptor(
             "tail_cache",
@@ -466,7 +469,7 @@ impl Metrics {
         registry.register("connections", "Open connections by listener", self.connections.clone());
         registry.register(
             "connections_refused",
-            "Connections rejected because the connection limit was reached",
+            "Connections rejected because the connection limit was reached or the node is out of service",
             self.connections_refused.clone(),
         );
         registry.register("connections_failed", "Connections closed by an error", self.connections_failed.clone());

@@ -11,6 +11,7 @@ mod liveness;
 pub mod partition;
 mod pause;
 pub mod shard;
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
 pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};
+pub use verdict::{NodeFault, ProgressReport, Verdict, Verdicts};
 
 /// A reader of [`Router::changes`] that falls further behind gets a lag error.
 const CHANGES_KEPT: usize = 4_096;
@@ -55,6 +57,7 @@ pub struct Router {
     links: Mutex<links::Links>,
     changes: broadcast::Sender<GroupId>,
     leads: leads::Cache,
+    verdicts: Verdicts,
 }
 
 impl Router {
@@ -73,11 +76,16 @@ impl Router {
             links: Mutex::default(),
             changes: broadcast::Sender::new(CHANGES_KEPT),
             leads: leads::Cache::default(),
+            verdicts: Verdicts::new(node),
         }
     }
 
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    pub fn verdicts(&self) -> &Verdicts {
+        &self.verdicts
     }
 
     /// Time since this node started.

@@ -44,6 +44,10 @@ impl Services for NodeServices {
         self.groups.handle(from, group, request).map(|done| done.map_err(RemoteError::failed)).boxed()
     }
 
+    fn is_disk_backlogged(&self) -> bool {
+        self.groups.is_disk_backlogged()
+    }
+
     fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
         let rooms = self.rooms.clone();
         async move { rooms.cluster.serve_control(command).await }.boxed()
@@ -79,11 +83,18 @@ impl Services for NodeServices {
         self.rooms.peers.note_heartbeat();
 
         let slack = std::time::Duration::from_millis(outlook.as_ref().map_or(0, |outlook| outlook.slack_ms.into()));
+        if let Some(report) = outlook.as_ref().and_then(|outlook| outlook.progress.clone()) {
+            self.router.verdicts().record(from, report);
+        }
         self.router.hears_of(from, outlook.map(|outlook| outlook.hears));
         let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping, image_version, slack };
         if self.router.heard(from, reported, leads) {
             tracing::info!(node = from.0, "a node has restarted");
         }
+    }
+
+    fn probe(&self) -> Bytes {
+        self.router.verdicts().report(self.router.node()).unwrap_or_default().encode()
     }
 
     fn bootstrap(

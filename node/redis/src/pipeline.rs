@@ -63,14 +63,16 @@ impl Family {
 struct Job {
     command: &'static Command,
     words: Vec<Bytes>,
+    /// When the command, or the EXEC that runs it, had been read from the socket.
+    read_at: Instant,
     began: Instant,
     is_in_exec: bool,
     _hold: Hold,
 }
 
 impl Job {
-    fn new(command: &'static Command, words: Vec<Bytes>, hold: Hold) -> Self {
-        Self { command, words, began: Instant::now(), is_in_exec: false, _hold: hold }
+    fn new(command: &'static Command, words: Vec<Bytes>, hold: Hold, read_at: Instant) -> Self {
+        Self { command, words, read_at, began: Instant::now(), is_in_exec: false, _hold: hold }
     }
 
     fn arguments(&self) -> Words<'_> {
@@ -112,7 +114,7 @@ impl Job {
 
         let keys = self.command.keys_in(&self.words);
         let is_for_streams = self.command.name.starts_with('x');
-        client.confirm_absent(keys, !is_for_streams).await?;
+        client.confirm_absent(keys, !is_for_streams, self.read_at).await?;
         if is_for_streams && keys.first().is_some_and(|key| client.lacks(key)) {
             let right = match verb {
                 Verb::XAdd => Operation::Write,
@@ -191,7 +193,7 @@ impl<'a> Pipeline<'a> {
     }
 
     async fn take(&mut self, received: Received) -> Flow {
-        let Received { request, hold } = received;
+        let Received { request, hold, read_at } = received;
         let command = match Command::of(&request.words) {
             Ok(command) => command,
             Err(unknown) => return self.reject(Failure::err(unknown)).await,
@@ -210,7 +212,7 @@ impl<'a> Pipeline<'a> {
 
         let is_at_once = matches!(command.verb, Verb::Multi | Verb::Exec | Verb::Discard | Verb::Quit | Verb::Reset);
         match &mut self.transaction {
-            _ if is_at_once => self.steer(Job::new(command, request.words, hold)).await,
+            _ if is_at_once => self.steer(Job::new(command, request.words, hold, read_at)).await,
             // A read may block for ever, so it gives its budget back.
             None if command.keys == Keys::Streams => {
                 if request.bytes > READ_BYTES_MAX {
@@ -220,9 +222,9 @@ impl<'a> Pipeline<'a> {
                     );
                     return self.reject(Failure::err(text)).await;
                 }
-                self.begin(Job::new(command, request.words, hold.without_memory())).await
+                self.begin(Job::new(command, request.words, hold.without_memory(), read_at)).await
             }
-            None => self.begin(Job::new(command, request.words, hold)).await,
+            None => self.begin(Job::new(command, request.words, hold, read_at)).await,
             Some(transaction) => {
                 drop(hold);
                 match transaction.queue(&self.client.shared, command, request).await {
@@ -252,7 +254,7 @@ impl<'a> Pipeline<'a> {
                 self.transaction = begun.or_else(|| Some(Transaction::default()));
                 result
             }
-            (Verb::Exec, Some(transaction)) => self.execute(transaction).await,
+            (Verb::Exec, Some(transaction)) => self.execute(transaction, job.read_at).await,
             (Verb::Discard, Some(_)) => Ok(Reply::OK),
             _ => job.run(self.client).await,
         };
@@ -260,7 +262,7 @@ impl<'a> Pipeline<'a> {
         if job.command.verb == Verb::Quit { Err(End::Closed) } else { Ok(()) }
     }
 
-    async fn execute(&mut self, mut transaction: Transaction) -> Result<Reply> {
+    async fn execute(&mut self, mut transaction: Transaction, read_at: Instant) -> Result<Reply> {
         if transaction.is_spoiled {
             return Err(Failure::Refused("EXECABORT Transaction discarded because of previous errors.".to_owned()));
         }
@@ -268,7 +270,7 @@ impl<'a> Pipeline<'a> {
         let _listed = client.shared.running.list(&transaction.commands);
         client.put(Reply::ArrayOf(transaction.commands.len())).await;
         for Queued { command, words } in std::mem::take(&mut transaction.commands) {
-            let job = Job { is_in_exec: true, ..Job::new(command, words, Hold::default()) };
+            let job = Job { is_in_exec: true, ..Job::new(command, words, Hold::default(), read_at) };
             self.begin(job).await.map_err(Failure::End)?;
         }
         self.leave_running(0).await.map_err(Failure::End)?;
@@ -364,6 +366,11 @@ fn admit(client: &Client, command: &Command) -> Result<()> {
         command.kind == Kind::Subscribe || matches!(command.verb, Verb::Ping | Verb::Quit | Verb::Reset);
     if !suits_listener && client.only_listens() {
         return Err(Failure::err(format!("Can't execute '{}': {ONLY_LISTENS}", command.name)));
+    }
+
+    // In an outage the connection closes without a reply, because clients reconnect only after a connection error.
+    if matches!(command.kind, Kind::Read | Kind::Write) && !command.name.starts_with("pubsub|") {
+        client.registered.outage().note_log_use().map_err(|outage| Failure::Unavailable(outage.to_string()))?;
     }
     Ok(())
 }

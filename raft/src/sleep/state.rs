@@ -69,6 +69,8 @@ struct Inner {
     alarmed: Option<Instant>,
     /// The term in which this leader began a transfer. It stays silent afterwards, so its followers must stay awake.
     transfer_term: Option<u64>,
+    /// The replica has resigned, and does not campaign until this time.
+    abstains_until: Option<Instant>,
 }
 
 impl Inner {
@@ -189,6 +191,14 @@ impl SleepState {
     /// Records that the leader of `term` begins a transfer.
     pub(crate) fn note_transfer(&self, term: u64) {
         self.inner.lock().transfer_term = Some(term);
+    }
+
+    pub(crate) fn abstain_for(&self, duration: Duration) {
+        self.inner.lock().abstains_until = Some(Instant::now() + duration);
+    }
+
+    pub(crate) fn is_abstaining(&self) -> bool {
+        self.inner.lock().abstains_until.is_some_and(|until| Instant::now() < until)
     }
 
     pub(crate) fn is_transferring(&self, term: u64) -> bool {

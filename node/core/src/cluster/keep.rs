@@ -1,12 +1,12 @@
-//! Moves leaderships automatically: a node that is drained, or that another cannot reach, transfers all that it gets,
-//! and a preferred leader gets its partitions back (Kafka's `auto.leader.rebalance.enable`). Bounded: `AT_ONCE`
-//! transfers at a time, each of which pauses its partition for some milliseconds.
+//! Moves leaderships automatically. A node that is drained, slow or cut off from another node transfers them to fitter
+//! nodes, and a preferred leader gets its partitions back (Kafka's `auto.leader.rebalance.enable`). At most `AT_ONCE`
+//! transfers run at a time, each of which pauses its partition for some milliseconds.
 use std::time::Duration;
 
 use futures::StreamExt;
 use model::controller::{Image, Partition};
 use model::planted::{self, Bug};
-use model::{GroupId, NodeId};
+use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
@@ -23,6 +23,17 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An undrain answers after this time at the latest; the periodic check hands over the rest.
 const GIVE_BACK: Duration = Duration::from_secs(15);
 
+/// How well a node can lead, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Fit,
+    Slow,
+    /// The node is drained or leaving, or another node cannot forward its clients' requests to it.
+    Unwanted,
+    /// The node is down or has failed.
+    Unable,
+}
+
 impl Cluster {
     /// Keeps leaderships where they belong, for ever.
     pub async fn keep_leaders(self) {
@@ -31,12 +42,17 @@ impl Cluster {
         loop {
             sleep(CHECK_INTERVAL).await;
             let image = self.image();
-            if !self.is_fit_to_lead(&image, self.node_id()) {
-                self.hand_over(self.successions(&image)).await;
-                self.hand_over(self.controller_succession(&image)).await;
-            } else if !every.is_zero() && balanced_at.elapsed() >= every {
-                balanced_at = Instant::now();
-                self.hand_over(self.preferences(&image)).await;
+            match self.fitness(&image, self.node_id()) {
+                Fitness::Slow | Fitness::Unwanted => {
+                    self.hand_over(self.successions(&image)).await;
+                    self.hand_over(self.controller_succession(&image)).await;
+                }
+                Fitness::Fit if !every.is_zero() && balanced_at.elapsed() >= every => {
+                    balanced_at = Instant::now();
+                    self.hand_over(self.preferences(&image)).await;
+                }
+                // A failed node cannot count on an orderly transfer, so `judge` makes it resign.
+                Fitness::Fit | Fitness::Unable => {}
             }
         }
     }
@@ -60,32 +76,49 @@ impl Cluster {
         partitions.filter(move |partition| leads(partition.group)).collect::<Vec<_>>().into_iter()
     }
 
-    /// Whether `node` is alive, neither drained nor leaving, and reached by all nodes and so by their clients.
-    fn is_fit_to_lead(&self, image: &Image, node: NodeId) -> bool {
-        let is_reached = self.router.cut_from(node).is_empty() || planted::is(Bug::CutLinkIgnored);
-        image.duty(node).is_none() && self.is_alive(node) && is_reached
+    fn fitness(&self, image: &Image, node: NodeId) -> Fitness {
+        let verdict = self.verdicts().of(node);
+        // A link to a failed node does not count against the node at its other end.
+        let is_cut = self.router.cut_from(node).into_iter().any(|other| !self.verdicts().of(other).has_failed());
+        if !self.is_alive(node) || verdict.has_failed() {
+            Fitness::Unable
+        } else if image.duty(node).is_some() || (is_cut && !planted::is(Bug::CutLinkIgnored)) {
+            Fitness::Unwanted
+        } else if verdict.fault.is_some() {
+            Fitness::Slow
+        } else {
+            Fitness::Fit
+        }
     }
 
-    fn may_lead(&self, image: &Image, group: GroupId, node: NodeId) -> bool {
-        self.is_fit_to_lead(image, node) && !self.behind(group).contains(&node)
+    /// The fittest in-sync voter, if it is fitter than this node. The group id spreads the groups over equally fit
+    /// nodes.
+    fn successor(&self, image: &Image, group: GroupId, voters: impl Iterator<Item = ReplicaId>) -> Option<NodeId> {
+        let own = self.fitness(image, self.node_id());
+        let behind = self.behind(group);
+        let mut able: Vec<NodeId> = voters.map(ReplicaId::node).collect();
+        able.retain(|node| self.fitness(image, *node) < own && !behind.contains(node));
+        if own == Fitness::Slow {
+            able.retain(|node| self.verdicts().report(*node).is_some_and(|report| report.is_fast()));
+        }
+
+        let first = (group.0 as usize).checked_rem(able.len())?;
+        able.rotate_left(first);
+        able.into_iter().min_by_key(|node| self.fitness(image, *node))
     }
 
-    /// A successor for each partition led here. The group id spreads the partitions over the eligible nodes.
+    /// A successor for each partition led here.
     fn successions(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
-        let successor = |partition: &Partition| {
-            let group = partition.group;
-            let others = partition.wanted().map(|replica| replica.node()).filter(|node| *node != self.node_id());
-            let able: Vec<NodeId> = others.filter(|node| self.may_lead(image, group, *node)).collect();
-            Some((group, *able.get(group.0 as usize % able.len().max(1))?))
+        let succession = |partition: &Partition| {
+            Some((partition.group, self.successor(image, partition.group, partition.wanted())?))
         };
-        self.led_here(image).filter_map(successor).collect()
+        self.led_here(image).filter_map(succession).collect()
     }
 
     fn controller_succession(&self, image: &Image) -> Option<(GroupId, NodeId)> {
         let status = self.router.controller()?.status_now();
-        let others = status.voters.iter().map(|voter| voter.node()).filter(|node| *node != self.node_id());
-        let mut able = others.filter(|node| self.is_fit_to_lead(image, *node));
-        able.next().filter(|_| status.is_leader).map(|node| (GroupId::CONTROLLER, node))
+        let successor = self.successor(image, GroupId::CONTROLLER, status.voters.into_iter())?;
+        status.is_leader.then_some((GroupId::CONTROLLER, successor))
     }
 
     /// The partitions led here whose preferred leader could take over.
@@ -98,7 +131,8 @@ impl Cluster {
     pub(super) fn better_leader(&self, image: &Image, partition: &Partition) -> Option<NodeId> {
         let node = partition.wanted().next()?.node();
         let leader = self.router.leader(partition.group).node?;
-        (node != leader && self.may_lead(image, partition.group, node)).then_some(node)
+        let may_lead = || self.fitness(image, node) == Fitness::Fit && !self.behind(partition.group).contains(&node);
+        (node != leader && may_lead()).then_some(node)
     }
 
     /// Hands `node` the partitions that prefer it, as far as that succeeds within `GIVE_BACK`.

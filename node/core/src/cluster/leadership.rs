@@ -71,6 +71,9 @@ impl ClusterAdmin {
         if !self.is_alive(to) {
             return Err(TransferError::Ineligible { node: to, why: "the node is down" });
         }
+        if self.verdicts().of(to).has_failed() {
+            return Err(TransferError::Ineligible { node: to, why: "the node has failed" });
+        }
         if self.behind(group).contains(&to) {
             return Err(TransferError::Ineligible { node: to, why: "its replica is not in sync" });
         }

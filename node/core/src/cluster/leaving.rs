@@ -133,7 +133,8 @@ impl Cluster {
     /// How many Raft groups `node` leads although another node may.
     fn leaderships_to_pass(&self, node: NodeId) -> u32 {
         let image = self.image();
-        let may_lead = |other: NodeId| other != node && image.duty(other).is_none() && !self.router.is_down(other);
+        let works = |other: NodeId| !self.router.is_down(other) && !self.verdicts().of(other).has_failed();
+        let may_lead = |other: NodeId| other != node && image.duty(other).is_none() && works(other);
         let mut count = u32::from(self.controller() == Some(node) && self.voters().into_iter().any(may_lead));
         for (_, _, partition) in image.groups_of_node(node) {
             let has_successor = partition.wanted().any(|replica| may_lead(replica.node()));

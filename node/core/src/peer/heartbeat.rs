@@ -55,7 +55,9 @@ pub async fn run(
             peers.directory().members().iter().map(|member| member.node).filter(|node| *node != me).collect();
         let hears = others.iter().copied().filter(|node| router.is_alive(*node)).collect();
         let machine_ahead_seconds = (time.machine_ms - time.smoothed_ms) / 1_000;
-        let outlook = Outlook { hears, slack_ms: router.slack().as_millis() as u32, machine_ahead_seconds }.encode();
+        let slack_ms = router.slack().as_millis() as u32;
+        let progress = Some(router.verdicts().report(me).unwrap_or_default());
+        let outlook = Outlook { hears, slack_ms, machine_ahead_seconds, progress }.encode();
 
         for node in others {
             heartbeat.hears = router.hears(node);

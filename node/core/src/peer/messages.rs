@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use self::format14::{BootstrapRequest14, BootstrapResponse14, Heartbeat14};
 use super::directory::Member;
-use crate::router::Led;
+use crate::router::{Led, ProgressReport};
 use crate::rpc::{decode, decode_version};
 use crate::seams::formats::BASELINE;
 
@@ -54,6 +54,9 @@ pub struct Outlook {
     /// How far the sender's wall clock is ahead of [`Heartbeat::wall_ms`], after it was set.
     #[serde(default, skip_serializing_if = "model::named::is_default")]
     pub machine_ahead_seconds: i64,
+    /// Sent since peer format 19. An older node skips this field.
+    #[serde(default, skip_serializing_if = "model::named::is_default")]
+    pub progress: Option<ProgressReport>,
 }
 
 impl Outlook {
@@ -63,6 +66,17 @@ impl Outlook {
 
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
         decode(bytes, HEARTBEAT_BYTES_MAX).map(|Report(outlook)| outlook)
+    }
+}
+
+/// The response to a probe.
+impl ProgressReport {
+    pub(crate) fn encode(&self) -> Bytes {
+        storage::codec::encode(&Report(self))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> io::Result<Self> {
+        decode(bytes, HEARTBEAT_BYTES_MAX).map(|Report(report)| report)
     }
 }
 

@@ -18,7 +18,9 @@ pub(super) struct Links {
     /// When any other node last said that it hears each node.
     witnessed: BTreeMap<NodeId, Instant>,
     /// Pairs of running nodes, the lower id first, of which one does not hear the other, and since when.
-    silent: BTreeMap<(NodeId, NodeId), Instant>,
+    silent: BTreeMap<[NodeId; 2], Instant>,
+    /// Pairs of running nodes whose probes keep failing, even if their heartbeats arrive.
+    failing: BTreeSet<[NodeId; 2]>,
 }
 
 impl Router {
@@ -49,22 +51,24 @@ impl Router {
         let mut silent = BTreeMap::new();
         for (node, hears) in views {
             for unheard in running.difference(hears).filter(|other| *other != node) {
-                let pair = (*node.min(unheard), *node.max(unheard));
+                let pair = [*node.min(unheard), *node.max(unheard)];
                 silent.insert(pair, links.silent.get(&pair).copied().unwrap_or_else(Instant::now));
             }
         }
         links.silent = silent;
     }
 
-    /// The running nodes to which the link of `node` is cut.
+    pub(crate) fn set_failing_links(&self, failing: BTreeSet<[NodeId; 2]>) {
+        self.links.lock().failing = failing;
+    }
+
+    /// The running nodes to which the link of `node` loses heartbeats or probes.
     pub fn cut_from(&self, node: NodeId) -> Vec<NodeId> {
-        let mut others = Vec::new();
-        for (&(low, high), since) in &self.links.lock().silent {
-            if (node == low || node == high) && since.elapsed() >= CUT_AFTER {
-                others.push(if node == low { high } else { low });
-            }
-        }
-        others
+        let links = self.links.lock();
+        let silent = links.silent.iter().filter(|(_, since)| since.elapsed() >= CUT_AFTER).map(|(pair, _)| pair);
+        let cut = silent.chain(&links.failing).filter(|pair| pair.contains(&node));
+        let others: BTreeSet<NodeId> = cut.flatten().copied().filter(|other| *other != node).collect();
+        others.into_iter().collect()
     }
 }
 

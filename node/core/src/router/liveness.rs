@@ -180,9 +180,9 @@ impl Router {
         self.peers.read().get(&node).map(|peer| peer.state)
     }
 
-    /// Whether `node` is alive and not stopping.
+    /// Whether `node` is alive, is not stopping and has not failed.
     pub fn takes_leaderships(&self, node: NodeId) -> bool {
-        self.is_alive(node) && self.peer(node).is_none_or(|peer| !peer.stopping)
+        self.is_alive(node) && self.peer(node).is_none_or(|peer| !peer.stopping) && !self.verdicts.of(node).has_failed()
     }
 
     /// Whether `node` is alive and its disk takes writes.
@@ -213,6 +213,8 @@ impl Router {
                 view.living.insert(*node, raft::Neighbour { boot, hears_us, leads: peer.terms.clone() });
             }
         }
+        // Waiting for a stalling leader must not protect one that has failed.
+        view.is_patient = view.is_patient && !view.living.keys().any(|node| self.verdicts.of(*node).has_failed());
         view
     }
 }

@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::STORAGE_VERSION;
+use storage::engine::{Engine, housekeeping};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::parts::Parts;
 use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::judge::Judge;
+use crate::config::OnFailure;
 use crate::peer::directory::Member;
 use crate::peer::listener::{self, Server};
 use crate::peer::messages::Heartbeat;
@@ -40,7 +43,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("health log", cluster.clone().log_health()));
     running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
     running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
-    running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone())));
+    running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone(), engine.clone())));
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_addresses()));
     running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
     running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
@@ -55,7 +58,13 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
     running.spawn(tasks.endless("subject links", rooms.subjects.clone().keep_links()));
     running.spawn(tasks.endless("archiver", rooms.archiver.clone().keep_archive(stop.clone())));
+    running.spawn(tasks.endless("verdict", judge(rooms.clone(), context.groups.clone(), parts.on_failure)));
+    running.spawn(tasks.endless("disk use", measure_disk_use(rooms.clone())));
     running
+}
+
+async fn judge(rooms: Rooms, groups: raft::RaftGroups, on_failure: OnFailure) {
+    Judge::new(&rooms, groups).run(on_failure).await;
 }
 
 fn peer_server(parts: &Parts) -> Arc<Server> {
@@ -104,7 +113,7 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
 }
 
 /// Follows the image for members, their addresses, the storage level and the archive's settings.
-async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>) {
+async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>, engine: Arc<dyn Engine>) {
     let directory = rooms.peers.directory();
     let mut image = rooms.image_watch();
     loop {
@@ -112,7 +121,12 @@ async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>) {
         rooms.archiver.follow(&now);
         directory.retire(now.retired.clone());
         directory.learn(now.nodes.values().filter_map(|node| member(node)));
-        if let Err(error) = bootstrap.raise_storage(now.feature(STORAGE_VERSION)) {
+
+        let level = now.feature(STORAGE_VERSION);
+        let bootstrap = bootstrap.clone();
+        if level > directory.storage()
+            && let Err(error) = housekeeping(&engine, move |_| bootstrap.raise_storage(level)).await
+        {
             tracing::error!(%error, "cannot record the new storage.version in the data directory");
         }
 
@@ -140,10 +154,18 @@ async fn survey(rooms: Rooms) {
         rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
         rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
         rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
-        rooms.measure_disk_use();
         rooms.groups.check_open_rows();
         rooms.shares.sweep();
         took = began.elapsed();
+    }
+}
+
+/// Measures the size of the store, apart from the survey, because a hung disk blocks the measurement.
+async fn measure_disk_use(rooms: Rooms) {
+    loop {
+        let began = Instant::now();
+        rooms.measure_disk_use().await;
+        sleep((began.elapsed() * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
     }
 }
 

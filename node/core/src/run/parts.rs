@@ -99,6 +99,7 @@ pub(super) fn build_rooms(
         quiesce_after: Some(config.raft.quiesce_after).filter(|after| !after.is_zero()),
         catch_up_bytes_per_second: config.raft.catch_up_bytes_per_second,
         led_at_shutdown,
+        disk_queue_bytes_max: config.limits.append_bytes.saturating_add(config.limits.peer_append_bytes),
         ..raft::Options::default()
     };
     let fairness = options.fairness.clone();

@@ -1,0 +1,54 @@
+//! Measures how much of the recent past this node spent waiting for its CPU and for its disk.
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use storage::WriteDelay;
+use tokio::time::Instant;
+
+/// Shorter than the 100 ms period of a container's CPU limit, which a timer with the same period would not notice.
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+const WINDOW: Duration = Duration::from_secs(8);
+/// The most that one pause of the process counts, so that a single pause never looks like a lack of CPU time.
+const PAUSE_MAX: Duration = Duration::from_millis(1_500);
+/// The disk counts as delayed while a write has waited this long.
+const WRITE_DELAYED: Duration = Duration::from_millis(500);
+/// The disk counts as hung while a single write has been running this long.
+const WRITE_HUNG: Duration = Duration::from_secs(8);
+
+#[derive(Default)]
+pub(super) struct Delays {
+    samples: VecDeque<Sample>,
+}
+
+struct Sample {
+    taken: Instant,
+    timer_delay: Duration,
+    write: WriteDelay,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct DelaySummary {
+    pub cpu_percent: u32,
+    pub disk_percent: u32,
+    pub is_disk_hung: bool,
+}
+
+impl Delays {
+    /// Adds a sample. `timer_delay` is how late the timer for this sample fired.
+    pub(super) fn sample(&mut self, timer_delay: Duration, write: WriteDelay) {
+        while self.samples.front().is_some_and(|sample| sample.taken.elapsed() >= WINDOW) {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(Sample { taken: Instant::now(), timer_delay, write });
+    }
+
+    pub(super) fn summary(&self) -> DelaySummary {
+        let percent = |time: Duration| (100 * time.as_millis() / WINDOW.as_millis()).min(100) as u32;
+        let delayed_writes = self.samples.iter().filter(|sample| sample.write.oldest >= WRITE_DELAYED).count();
+        DelaySummary {
+            cpu_percent: percent(self.samples.iter().map(|sample| sample.timer_delay.min(PAUSE_MAX)).sum()),
+            disk_percent: percent(SAMPLE_INTERVAL * delayed_writes as u32),
+            is_disk_hung: self.samples.back().is_some_and(|sample| sample.write.running >= WRITE_HUNG),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Decides this node's verdict from the measurements of each round. Pure.
+//! A verdict changes only after several rounds in a row have contradicted it.
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::NodeId;
+use model::planted::{self, Bug};
+
+use super::delays::DelaySummary;
+use super::survey::Survey;
+use crate::router::{NodeFault, ProgressReport, Verdict};
+
+/// A node can be slow only if it spends at least this share of its time waiting.
+const SLOW_PERCENT: u32 = 40;
+
+/// The other nodes need a few seconds to reconnect to a node that has restarted, which is no fault.
+const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
+const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
+/// A slow node looks better as soon as it has no leaderships, so it has to stay fast for a long time.
+const SLOWNESS: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 40 };
+const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
+/// How long a node without a majority keeps its clients, although it cannot know whether a better node exists.
+const ISOLATION_ROUNDS: u32 = 20;
+
+/// What this node knows in one round, apart from the reports.
+#[derive(Clone, Copy)]
+pub(super) struct Observation {
+    pub delays: DelaySummary,
+    pub heartbeats_reach_majority: bool,
+    /// Whether the network lets this node's clients use any replicated log.
+    pub logs_work: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Rules {
+    network: ConfirmedFault,
+    hung_disk: ConfirmedFault,
+    slowness: ConfirmedFault,
+    outage: ConfirmedFault,
+    rounds_without_majority: u32,
+    /// For how many rounds the probes between two running nodes have failed.
+    unlinked_rounds: BTreeMap<[NodeId; 2], u32>,
+}
+
+impl Rules {
+    pub(super) fn decide(&mut self, survey: &Survey, observation: Observation) -> Verdict {
+        let one_more = |pair| (pair, self.unlinked_rounds.get(&pair).map_or(1, |rounds| rounds.saturating_add(1)));
+        self.unlinked_rounds = survey.unlinked_pairs().into_iter().map(one_more).collect();
+        self.rounds_without_majority =
+            if observation.heartbeats_reach_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
+
+        let network = self.network.update(network_fault(survey, observation), NETWORK);
+        let hung_disk =
+            self.hung_disk.update(observation.delays.is_disk_hung.then_some(NodeFault::DiskHung), HUNG_DISK);
+        let slowness = self.slowness.update(slowness(survey, observation.delays), SLOWNESS);
+        let failure = hung_disk.or(network);
+
+        let serves_nothing = hung_disk.is_some() || !observation.logs_work;
+        let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
+        let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
+        let outage = self.outage.update(outage, OUTAGE);
+        Verdict { fault: outage.or(failure).or(slowness), is_out_of_service: outage.is_some(), ..Verdict::default() }
+    }
+
+    /// The pairs of running nodes whose probes keep failing.
+    pub(super) fn failing_links(&self) -> BTreeSet<[NodeId; 2]> {
+        let confirmed = self.unlinked_rounds.iter().filter(|(_, rounds)| **rounds >= NETWORK.begin_rounds);
+        confirmed.map(|(pair, _)| *pair).collect()
+    }
+}
+
+fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault> {
+    if survey.is_linked_to_majority() {
+        None
+    } else if observation.heartbeats_reach_majority {
+        Some(NodeFault::LargePacketsDropped)
+    } else if survey.has_majority(|node| survey.can_send(survey.me, node)) {
+        Some(NodeFault::PeerPortBlocked)
+    } else if observation.logs_work {
+        None
+    } else {
+        Some(NodeFault::Isolated)
+    }
+}
+
+/// A node is slow only in comparison with a majority that is fast, so general overload is not a fault of any node.
+fn slowness(survey: &Survey, delays: DelaySummary) -> Option<NodeFault> {
+    let is_fast = |node| survey.reports.get(&node).is_some_and(ProgressReport::is_fast);
+    if !survey.has_majority(is_fast) {
+        None
+    } else if delays.cpu_percent >= SLOW_PERCENT {
+        Some(NodeFault::Starved)
+    } else if delays.disk_percent >= SLOW_PERCENT {
+        Some(NodeFault::DiskSlow)
+    } else {
+        None
+    }
+}
+
+/// How many rounds in a row it takes to confirm that a fault has begun or ended.
+#[derive(Clone, Copy)]
+struct Hysteresis {
+    begin_rounds: u32,
+    end_rounds: u32,
+}
+
+#[derive(Default)]
+struct ConfirmedFault {
+    fault: Option<NodeFault>,
+    contradictions: u32,
+}
+
+impl ConfirmedFault {
+    fn update(&mut self, observed: Option<NodeFault>, hysteresis: Hysteresis) -> Option<NodeFault> {
+        self.contradictions = if observed == self.fault { 0 } else { self.contradictions + 1 };
+        let needed = if observed.is_some() { hysteresis.begin_rounds } else { hysteresis.end_rounds };
+        if self.contradictions >= needed {
+            *self = Self { fault: observed, contradictions: 0 };
+        }
+        self.fault
+    }
+}

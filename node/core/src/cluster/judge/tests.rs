@@ -1,0 +1,121 @@
+//! The verdicts of node 1 in small clusters.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::{GroupId, NodeId};
+use storage::WriteDelay;
+
+use super::delays::{DelaySummary, Delays, SAMPLE_INTERVAL};
+use super::rules::{Observation, Rules};
+use super::survey::Survey;
+use crate::router::{NodeFault, ProgressReport, Verdict};
+
+const NO_DELAYS: DelaySummary = DelaySummary { cpu_percent: 0, disk_percent: 0, is_disk_hung: false };
+const WORKING: Observation = Observation { delays: NO_DELAYS, heartbeats_reach_majority: true, logs_work: true };
+const STALLED: Observation = Observation { logs_work: false, ..WORKING };
+const ALONE: Observation = Observation { heartbeats_reach_majority: false, ..STALLED };
+const HUNG: Observation = Observation { delays: DelaySummary { is_disk_hung: true, ..NO_DELAYS }, ..WORKING };
+
+/// A cluster of `nodes`. The first nodes have a report, each with the nodes that it cannot reach.
+fn survey(nodes: u32, unreachable: &[&[u32]]) -> Survey {
+    let report =
+        |ids: &&[u32]| ProgressReport { unreachable: ids.iter().copied().map(NodeId).collect(), ..Default::default() };
+    let reports = (1..).map(NodeId).zip(unreachable.iter().map(report)).collect();
+    Survey { me: NodeId(1), nodes: (1..=nodes).map(NodeId).collect(), reports }
+}
+
+fn after_seconds(seconds: u32, rules: &mut Rules, survey: &Survey, observation: Observation) -> Verdict {
+    for _ in 1..2 * seconds {
+        rules.decide(survey, observation);
+    }
+    rules.decide(survey, observation)
+}
+
+fn lasting(survey: &Survey, observation: Observation) -> Verdict {
+    after_seconds(60, &mut Rules::default(), survey, observation)
+}
+
+#[test]
+fn a_failed_node_beside_a_healthy_majority_goes_out_of_service_with_the_cause() {
+    assert_eq!(lasting(&survey(3, &[&[], &[1], &[1]]), ALONE).outage(), Some(NodeFault::PeerPortBlocked));
+    assert_eq!(lasting(&survey(3, &[&[2, 3], &[], &[]]), STALLED).outage(), Some(NodeFault::LargePacketsDropped));
+    assert_eq!(lasting(&survey(3, &[&[], &[], &[]]), HUNG).outage(), Some(NodeFault::DiskHung));
+}
+
+#[test]
+fn a_failed_node_stays_in_service_if_no_node_is_better() {
+    let wrong_mtu_everywhere = lasting(&survey(3, &[&[2, 3], &[1, 3], &[1, 2]]), STALLED);
+    let single_node = lasting(&survey(1, &[&[]]), HUNG);
+    let another_node_is_down = lasting(&survey(3, &[&[3], &[3]]), HUNG);
+    let only_possible_leader = lasting(&survey(3, &[&[3], &[1, 3]]), Observation { logs_work: true, ..ALONE });
+    for verdict in [wrong_mtu_everywhere, single_node, another_node_is_down, only_possible_leader] {
+        assert!(verdict.has_failed() && !verdict.is_out_of_service, "{verdict:?}");
+    }
+}
+
+#[test]
+fn an_isolated_node_keeps_its_clients_for_ten_seconds_or_while_a_log_works() {
+    let isolated = survey(3, &[&[2, 3]]);
+    let mut rules = Rules::default();
+    assert_eq!(after_seconds(10, &mut rules, &isolated, ALONE).outage(), None);
+    assert_eq!(after_seconds(1, &mut rules, &isolated, ALONE).outage(), Some(NodeFault::Isolated));
+    assert_eq!(after_seconds(1, &mut rules, &survey(3, &[&[3], &[3]]), WORKING), Verdict::default());
+
+    let minority = survey(5, &[&[3, 4, 5], &[3, 4, 5]]);
+    assert_eq!(lasting(&minority, Observation { logs_work: true, ..ALONE }), Verdict::default());
+}
+
+#[test]
+fn a_short_or_single_link_failure_is_no_fault_of_the_node() {
+    let mut rules = Rules::default();
+    for _ in 0..10 {
+        assert_eq!(after_seconds(3, &mut rules, &survey(3, &[&[], &[1], &[1]]), ALONE), Verdict::default());
+        assert!(rules.failing_links().is_empty());
+        rules.decide(&survey(3, &[&[], &[], &[]]), WORKING);
+    }
+    assert_eq!(after_seconds(60, &mut rules, &survey(3, &[&[], &[1], &[]]), WORKING), Verdict::default());
+    assert_eq!(rules.failing_links(), [[NodeId(1), NodeId(2)]].into());
+}
+
+#[test]
+fn a_node_is_slow_only_beside_a_fast_majority_and_recovers_slowly() {
+    let starved = Observation { delays: DelaySummary { cpu_percent: 90, ..NO_DELAYS }, ..WORKING };
+    let delayed = |percents: [u32; 3]| {
+        let mut survey = survey(3, &[&[], &[], &[]]);
+        survey.reports.values_mut().zip(percents).for_each(|(report, percent)| report.delayed_percent = percent);
+        survey
+    };
+    assert_eq!(lasting(&delayed([90, 30, 2]), starved), Verdict::default());
+
+    let mut rules = Rules::default();
+    let verdict = after_seconds(60, &mut rules, &delayed([90, 2, 2]), starved);
+    assert_eq!((verdict.fault, verdict.is_out_of_service), (Some(NodeFault::Starved), false));
+    assert_eq!(after_seconds(19, &mut rules, &delayed([2, 2, 2]), WORKING), verdict);
+    assert_eq!(after_seconds(1, &mut rules, &delayed([2, 2, 2]), WORKING), Verdict::default());
+}
+
+#[test]
+fn a_successor_must_be_able_to_commit() {
+    let voters = [1, 2, 3].map(NodeId);
+    let blocked = survey(3, &[&[], &[1], &[1]]);
+    let successors = |behind: BTreeSet<NodeId>| [0, 1].map(|group| blocked.successor(GroupId(group), &voters, &behind));
+    assert_eq!(successors(BTreeSet::new()), [Some(NodeId(2)), Some(NodeId(3))]);
+    assert_eq!(successors([NodeId(2)].into()), [Some(NodeId(3)); 2]);
+    assert_eq!(blocked.successor(GroupId(0), &voters[..2], &BTreeSet::new()), None);
+    assert_eq!(survey(3, &[&[3], &[1, 3]]).successor(GroupId(0), &voters, &BTreeSet::new()), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_pauses_add_up_and_a_single_long_pause_does_not() {
+    let mut delays = Delays::default();
+    let mut cpu_percent = async |pauses: u32, millis: u64| {
+        for _ in 0..pauses {
+            tokio::time::advance(SAMPLE_INTERVAL + Duration::from_millis(millis)).await;
+            delays.sample(Duration::from_millis(millis), WriteDelay::default());
+        }
+        delays.summary().cpu_percent
+    };
+    assert_eq!(cpu_percent(1, 60_000).await, 18);
+    assert_eq!(cpu_percent(20, 450).await, 90);
+    assert_eq!(cpu_percent(160, 0).await, 0);
+}
