@@ -8,7 +8,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-embedded bench-entry bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-embedded bench-entry bench-faults bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
@@ -137,6 +137,11 @@ bench-rules: build
 bench-peers: build
 	@deploy/bootstrap peers
 	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench-peers/run $(ARGS)
+
+# How long clients stall after network, disk and CPU faults, beside RabbitMQ and NATS. Needs root. ARGS=--help lists the options.
+bench-faults: $(if $(BINARY),,build)
+	@deploy/bootstrap faults
+	@tests/clients/run --python $(abspath tests/bench-faults/main.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md.
