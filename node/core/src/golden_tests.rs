@@ -4,6 +4,7 @@ mod backups;
 mod control;
 mod frames;
 mod membership;
+mod progress;
 mod questions;
 mod queues;
 mod streams;

@@ -38,6 +38,8 @@ const QUEUE_BYTES_FOR_NOTICES: usize = 4 << 20;
 const WRITE_BYTES: usize = 1 << 20;
 /// The pauses between attempts to connect. Jitter shortens each pause by up to half.
 const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(500));
+/// How often the handshake of a bulk connection may time out before the main connection is closed too.
+const BULK_ATTEMPTS_MAX: u32 = 4;
 /// The id of frames that want no answer; requests count from 1.
 const NOTICE: u64 = 0;
 
@@ -232,6 +234,17 @@ impl State {
         Ok(met)
     }
 
+    /// Retries after a timeout, which is common under packet loss, while the main connection keeps serving requests.
+    async fn connect_bulk(&self, connector: &Connector, lane: Lane) -> io::Result<Stream> {
+        let mut attempts = 1;
+        loop {
+            match self.connect(connector, lane).await {
+                Err(error) if error.kind() == io::ErrorKind::TimedOut && attempts < BULK_ATTEMPTS_MAX => attempts += 1,
+                connected => return connected.map(|(stream, _)| stream),
+            }
+        }
+    }
+
     fn has_keepalives(&self) -> bool {
         self.format.load(Ordering::Acquire) >= V19
     }
@@ -323,7 +336,7 @@ impl Dialler {
         let role = if bulk_lane.is_some() { Role::Main(to_bulk) } else { Role::Only };
         let bulk = async {
             let Some(lane) = bulk_lane else { return pending::<io::Result<()>>().await };
-            let (stream, _) = state.connect(connector, lane).await?;
+            let stream = state.connect_bulk(connector, lane).await?;
             exchange(state, stream, &mut bulk_frames, &Role::Bulk).await
         };
         tokio::select! {

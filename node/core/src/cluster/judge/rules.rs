@@ -54,7 +54,10 @@ impl Rules {
         let slowness = self.slowness.update(slowness(survey, observation.delays), SLOWNESS);
         let failure = hung_disk.or(network);
 
-        let serves_nothing = hung_disk.is_some() || !observation.logs_work;
+        // After an isolation, heartbeats resume before the probes do. An outage must not begin in between.
+        let is_reconnecting =
+            network == Some(NodeFault::Isolated) && observation.heartbeats_reach_majority && !self.outage.is_active();
+        let serves_nothing = hung_disk.is_some() || !(observation.logs_work || is_reconnecting);
         let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
         let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
         let outage = self.outage.update(outage, OUTAGE);
@@ -110,6 +113,10 @@ struct ConfirmedFault {
 }
 
 impl ConfirmedFault {
+    fn is_active(&self) -> bool {
+        self.fault.is_some()
+    }
+
     fn update(&mut self, observed: Option<NodeFault>, hysteresis: Hysteresis) -> Option<NodeFault> {
         self.contradictions = if observed == self.fault { 0 } else { self.contradictions + 1 };
         let needed = if observed.is_some() { hysteresis.begin_rounds } else { hysteresis.end_rounds };

@@ -66,6 +66,15 @@ fn an_isolated_node_keeps_its_clients_for_ten_seconds_or_while_a_log_works() {
 }
 
 #[test]
+fn the_end_of_a_short_isolation_starts_no_outage() {
+    let mut rules = Rules::default();
+    assert!(after_seconds(5, &mut rules, &survey(3, &[&[2, 3]]), ALONE).has_failed());
+    let only_heartbeats = survey(3, &[&[2, 3], &[1], &[1]]);
+    assert_eq!(after_seconds(3, &mut rules, &only_heartbeats, STALLED).outage(), None);
+    assert_eq!(after_seconds(3, &mut rules, &only_heartbeats, STALLED).outage(), Some(NodeFault::LargePacketsDropped));
+}
+
+#[test]
 fn a_short_or_single_link_failure_is_no_fault_of_the_node() {
     let mut rules = Rules::default();
     for _ in 0..10 {

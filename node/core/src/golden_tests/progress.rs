@@ -1,0 +1,25 @@
+//! The report that heartbeats and probe responses carry, with the name of each fault.
+use model::NodeId;
+
+use super::{Golden, check, variants};
+use crate::router::{NodeFault, ProgressReport, Verdict};
+
+fn pin(golden: &mut Golden, name: &str, fault: &NodeFault) {
+    let verdict = Verdict { fault: Some(*fault), is_out_of_service: true, disconnects_clients: true };
+    let report = ProgressReport { verdict, delayed_percent: 40, unreachable: [NodeId(2)].into() };
+    golden.value(name, &report, |report| report.encode().to_vec(), ProgressReport::decode);
+}
+
+#[test]
+fn every_fault() {
+    check("19/progress", |golden| {
+        variants!(golden, NodeFault {
+            Isolated: NodeFault::Isolated;
+            PeerPortBlocked: NodeFault::PeerPortBlocked;
+            LargePacketsDropped: NodeFault::LargePacketsDropped;
+            DiskHung: NodeFault::DiskHung;
+            DiskSlow: NodeFault::DiskSlow;
+            Starved: NodeFault::Starved;
+        });
+    });
+}
