@@ -341,7 +341,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Node {{ $labels.instance }} is rejecting connections because it has reached a connection limit. Check limits.connections_max and the limit on open files, and look for clients that reconnect in a loop."
+          summary: "Node {{ $labels.instance }} is rejecting connections because it is out of service or has reached a connection limit. Check its /readyz, limits.connections_max and the limit on open files, and look for clients that reconnect in a loop."
           runbook: docs/runbook.md#clients-cannot-connect
       # Nodes renew certificates from the cluster's CA 30 days before expiry. Let's Encrypt clients and cert-manager
       # do the same, so this alert fires only when a renewal is overdue.
