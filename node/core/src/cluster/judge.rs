@@ -61,16 +61,16 @@ impl<'a> Judge<'a> {
 
     fn judge(&mut self, on_failure: OnFailure) {
         let router = &self.base.router;
-        let delays = self.delays.summary();
         let own = ProgressReport {
             verdict: router.verdicts().own(),
-            delayed_percent: delays.cpu_percent.max(delays.disk_percent),
+            cpu_wait_percent: self.delays.cpu_percent(),
+            disk_wait_percent: self.delays.disk_percent(),
             unreachable: self.probes.advance(&self.base.peers, router),
         };
         let survey = self.survey(own.clone());
 
         let observation = Observation {
-            delays,
+            is_disk_hung: self.delays.is_disk_hung(),
             heartbeats_reach_majority: survey.has_majority(|node| router.reaches(node)),
             // A node with working links to a majority does not have to look at each of its logs.
             logs_work: survey.is_linked_to_majority() || self.logs_work(&survey),

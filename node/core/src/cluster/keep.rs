@@ -14,8 +14,8 @@ use super::ClusterAdmin;
 use super::leadership::TransferError;
 use crate::rpc::requests::AwaitImage;
 
-/// How often a drained node looks for leaderships.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a node checks whether it should keep its leaderships.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Transfers at a time.
 const AT_ONCE: usize = 16;
 /// The time limit of one transfer. The target may have died, and the next attempt can choose another.
@@ -98,8 +98,10 @@ impl Cluster {
         let behind = self.behind(group);
         let mut able: Vec<NodeId> = voters.map(ReplicaId::node).collect();
         able.retain(|node| self.fitness(image, *node) < own && !behind.contains(node));
-        if own == Fitness::Slow {
-            able.retain(|node| self.verdicts().report(*node).is_some_and(|report| report.is_fast()));
+        if own == Fitness::Slow
+            && let Some(fault) = self.verdicts().own().fault
+        {
+            able.retain(|node| self.verdicts().report(*node).is_some_and(|report| report.outperforms(fault)));
         }
 
         let first = (group.0 as usize).checked_rem(able.len())?;

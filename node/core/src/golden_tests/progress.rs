@@ -6,7 +6,8 @@ use crate::router::{NodeFault, ProgressReport, Verdict};
 
 fn pin(golden: &mut Golden, name: &str, fault: &NodeFault) {
     let verdict = Verdict { fault: Some(*fault), is_out_of_service: true, disconnects_clients: true };
-    let report = ProgressReport { verdict, delayed_percent: 40, unreachable: [NodeId(2)].into() };
+    let report =
+        ProgressReport { verdict, cpu_wait_percent: 40, disk_wait_percent: 75, unreachable: [NodeId(2)].into() };
     golden.value(name, &report, |report| report.encode().to_vec(), ProgressReport::decode);
 }
 

@@ -14,6 +14,8 @@ use utoipa::ToSchema;
 
 /// How long another node's report is valid. Without heartbeats, reports arrive only with each probe.
 const REPORT_TTL: Duration = Duration::from_secs(5);
+/// A node can be slow only if it spends at least this share of its time waiting.
+const SLOW_PERCENT: u32 = 40;
 /// A node that spends less than this share of its time waiting is clearly faster than a slow node.
 const FAST_PERCENT: u32 = 12;
 
@@ -76,17 +78,33 @@ impl Verdict {
 pub struct ProgressReport {
     #[serde(skip_serializing_if = "is_default")]
     pub verdict: Verdict,
-    /// The share of the last seconds that the node spent waiting for its CPU or its disk, whichever is higher.
+    /// The share of the last seconds that the node spent waiting for CPU time.
     #[serde(skip_serializing_if = "is_default")]
-    pub delayed_percent: u32,
+    pub cpu_wait_percent: u32,
+    /// The share of the last seconds in which the node's writes were delayed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub disk_wait_percent: u32,
     /// The nodes that do not respond to the node's probes.
     #[serde(skip_serializing_if = "is_default")]
     pub unreachable: BTreeSet<NodeId>,
 }
 
 impl ProgressReport {
-    pub(crate) fn is_fast(&self) -> bool {
-        self.delayed_percent < FAST_PERCENT
+    /// Why the node is slow, without comparing it with other nodes.
+    pub(crate) fn slowness(&self) -> Option<NodeFault> {
+        if self.cpu_wait_percent >= SLOW_PERCENT {
+            Some(NodeFault::Starved)
+        } else if self.disk_wait_percent >= SLOW_PERCENT {
+            Some(NodeFault::DiskSlow)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the node is clearly faster than a node that is slow because of `fault`.
+    pub(crate) fn outperforms(&self, fault: NodeFault) -> bool {
+        let wait_percent = if fault == NodeFault::DiskSlow { self.disk_wait_percent } else { self.cpu_wait_percent };
+        wait_percent < FAST_PERCENT && self.slowness().is_none()
     }
 }
 

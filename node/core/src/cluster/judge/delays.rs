@@ -10,8 +10,11 @@ pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 const WINDOW: Duration = Duration::from_secs(8);
 /// The most that one pause of the process counts, so that a single pause never looks like a lack of CPU time.
 const PAUSE_MAX: Duration = Duration::from_millis(1_500);
-/// The disk counts as delayed while a write has waited this long.
+/// The disk counts as delayed while a single write has been running this long.
 const WRITE_DELAYED: Duration = Duration::from_millis(500);
+/// The disk also counts as delayed while a write has been queued this long. A shorter queue is normal under full load,
+/// because the fastest majority sets the pace.
+const QUEUE_DELAYED: Duration = Duration::from_secs(3);
 /// The disk counts as hung while a single write has been running this long.
 const WRITE_HUNG: Duration = Duration::from_secs(8);
 
@@ -26,13 +29,6 @@ struct Sample {
     write: WriteDelay,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct DelaySummary {
-    pub cpu_percent: u32,
-    pub disk_percent: u32,
-    pub is_disk_hung: bool,
-}
-
 impl Delays {
     /// Adds a sample. `timer_delay` is how late the timer for this sample fired.
     pub(super) fn sample(&mut self, timer_delay: Duration, write: WriteDelay) {
@@ -42,13 +38,21 @@ impl Delays {
         self.samples.push_back(Sample { taken: Instant::now(), timer_delay, write });
     }
 
-    pub(super) fn summary(&self) -> DelaySummary {
-        let percent = |time: Duration| (100 * time.as_millis() / WINDOW.as_millis()).min(100) as u32;
-        let delayed_writes = self.samples.iter().filter(|sample| sample.write.oldest >= WRITE_DELAYED).count();
-        DelaySummary {
-            cpu_percent: percent(self.samples.iter().map(|sample| sample.timer_delay.min(PAUSE_MAX)).sum()),
-            disk_percent: percent(SAMPLE_INTERVAL * delayed_writes as u32),
-            is_disk_hung: self.samples.back().is_some_and(|sample| sample.write.running >= WRITE_HUNG),
-        }
+    pub(super) fn cpu_percent(&self) -> u32 {
+        percent_of_window(self.samples.iter().map(|sample| sample.timer_delay.min(PAUSE_MAX)).sum())
     }
+
+    pub(super) fn disk_percent(&self) -> u32 {
+        let is_delayed = |write: WriteDelay| write.running >= WRITE_DELAYED || write.oldest >= QUEUE_DELAYED;
+        let delayed = self.samples.iter().filter(|sample| is_delayed(sample.write)).count();
+        percent_of_window(SAMPLE_INTERVAL * delayed as u32)
+    }
+
+    pub(super) fn is_disk_hung(&self) -> bool {
+        self.samples.back().is_some_and(|sample| sample.write.running >= WRITE_HUNG)
+    }
+}
+
+fn percent_of_window(time: Duration) -> u32 {
+    (100 * time.as_millis() / WINDOW.as_millis()).min(100) as u32
 }

@@ -5,12 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::NodeId;
 use model::planted::{self, Bug};
 
-use super::delays::DelaySummary;
 use super::survey::Survey;
-use crate::router::{NodeFault, ProgressReport, Verdict};
-
-/// A node can be slow only if it spends at least this share of its time waiting.
-const SLOW_PERCENT: u32 = 40;
+use crate::router::{NodeFault, Verdict};
 
 /// The other nodes need a few seconds to reconnect to a node that has restarted, which is no fault.
 const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
@@ -24,7 +20,7 @@ const ISOLATION_ROUNDS: u32 = 20;
 /// What this node knows in one round, apart from the reports.
 #[derive(Clone, Copy)]
 pub(super) struct Observation {
-    pub delays: DelaySummary,
+    pub is_disk_hung: bool,
     pub heartbeats_reach_majority: bool,
     /// Whether the network lets this node's clients use any replicated log.
     pub logs_work: bool,
@@ -49,9 +45,8 @@ impl Rules {
             if observation.heartbeats_reach_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
 
         let network = self.network.update(network_fault(survey, observation), NETWORK);
-        let hung_disk =
-            self.hung_disk.update(observation.delays.is_disk_hung.then_some(NodeFault::DiskHung), HUNG_DISK);
-        let slowness = self.slowness.update(slowness(survey, observation.delays), SLOWNESS);
+        let hung_disk = self.hung_disk.update(observation.is_disk_hung.then_some(NodeFault::DiskHung), HUNG_DISK);
+        let slowness = self.slowness.update(slowness(survey), SLOWNESS);
         let failure = hung_disk.or(network);
 
         // After an isolation, heartbeats resume before the probes do. An outage must not begin in between.
@@ -86,17 +81,10 @@ fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault>
 }
 
 /// A node is slow only in comparison with a majority that is fast, so general overload is not a fault of any node.
-fn slowness(survey: &Survey, delays: DelaySummary) -> Option<NodeFault> {
-    let is_fast = |node| survey.reports.get(&node).is_some_and(ProgressReport::is_fast);
-    if !survey.has_majority(is_fast) {
-        None
-    } else if delays.cpu_percent >= SLOW_PERCENT {
-        Some(NodeFault::Starved)
-    } else if delays.disk_percent >= SLOW_PERCENT {
-        Some(NodeFault::DiskSlow)
-    } else {
-        None
-    }
+fn slowness(survey: &Survey) -> Option<NodeFault> {
+    let fault = survey.reports.get(&survey.me)?.slowness()?;
+    let is_faster = |node| survey.reports.get(&node).is_some_and(|report| report.outperforms(fault));
+    survey.has_majority(is_faster).then_some(fault)
 }
 
 /// How many rounds in a row it takes to confirm that a fault has begun or ended.

@@ -5,16 +5,15 @@ use std::time::Duration;
 use model::{GroupId, NodeId};
 use storage::WriteDelay;
 
-use super::delays::{DelaySummary, Delays, SAMPLE_INTERVAL};
+use super::delays::{Delays, SAMPLE_INTERVAL};
 use super::rules::{Observation, Rules};
 use super::survey::Survey;
 use crate::router::{NodeFault, ProgressReport, Verdict};
 
-const NO_DELAYS: DelaySummary = DelaySummary { cpu_percent: 0, disk_percent: 0, is_disk_hung: false };
-const WORKING: Observation = Observation { delays: NO_DELAYS, heartbeats_reach_majority: true, logs_work: true };
+const WORKING: Observation = Observation { is_disk_hung: false, heartbeats_reach_majority: true, logs_work: true };
 const STALLED: Observation = Observation { logs_work: false, ..WORKING };
 const ALONE: Observation = Observation { heartbeats_reach_majority: false, ..STALLED };
-const HUNG: Observation = Observation { delays: DelaySummary { is_disk_hung: true, ..NO_DELAYS }, ..WORKING };
+const HUNG: Observation = Observation { is_disk_hung: true, ..WORKING };
 
 /// A cluster of `nodes`. The first nodes have a report, each with the nodes that it cannot reach.
 fn survey(nodes: u32, unreachable: &[&[u32]]) -> Survey {
@@ -88,16 +87,19 @@ fn a_short_or_single_link_failure_is_no_fault_of_the_node() {
 
 #[test]
 fn a_node_is_slow_only_beside_a_fast_majority_and_recovers_slowly() {
-    let starved = Observation { delays: DelaySummary { cpu_percent: 90, ..NO_DELAYS }, ..WORKING };
     let delayed = |percents: [u32; 3]| {
         let mut survey = survey(3, &[&[], &[], &[]]);
-        survey.reports.values_mut().zip(percents).for_each(|(report, percent)| report.delayed_percent = percent);
+        survey.reports.values_mut().zip(percents).for_each(|(report, percent)| report.cpu_wait_percent = percent);
         survey
     };
-    assert_eq!(lasting(&delayed([90, 30, 2]), starved), Verdict::default());
+    assert_eq!(lasting(&delayed([90, 30, 2]), WORKING), Verdict::default());
+
+    let mut busy = delayed([30, 30, 30]);
+    busy.reports.get_mut(&NodeId(1)).unwrap().disk_wait_percent = 75;
+    assert_eq!(lasting(&busy, WORKING).fault, Some(NodeFault::DiskSlow), "busy CPUs do not hide a slow disk");
 
     let mut rules = Rules::default();
-    let verdict = after_seconds(60, &mut rules, &delayed([90, 2, 2]), starved);
+    let verdict = after_seconds(60, &mut rules, &delayed([90, 2, 2]), WORKING);
     assert_eq!((verdict.fault, verdict.is_out_of_service), (Some(NodeFault::Starved), false));
     assert_eq!(after_seconds(19, &mut rules, &delayed([2, 2, 2]), WORKING), verdict);
     assert_eq!(after_seconds(1, &mut rules, &delayed([2, 2, 2]), WORKING), Verdict::default());
@@ -122,7 +124,7 @@ async fn repeated_pauses_add_up_and_a_single_long_pause_does_not() {
             tokio::time::advance(SAMPLE_INTERVAL + Duration::from_millis(millis)).await;
             delays.sample(Duration::from_millis(millis), WriteDelay::default());
         }
-        delays.summary().cpu_percent
+        delays.cpu_percent()
     };
     assert_eq!(cpu_percent(1, 60_000).await, 18);
     assert_eq!(cpu_percent(20, 450).await, 90);
