@@ -120,7 +120,7 @@ impl<'a> Judge<'a> {
     /// Gives up all leaderships if this node has failed, and otherwise those in which failing links prevent commits.
     fn resign(&self, survey: &Survey, verdict: Verdict) {
         let router = &self.base.router;
-        // Raft replaces an isolated leader by itself. If the other nodes were only down, that leader may stay.
+        // An isolated leader need not resign: the other nodes elect a successor, or it can stay if they were down.
         let has_failed = verdict.has_failed() && verdict.fault != Some(NodeFault::Isolated);
         if !has_failed && !self.rules.failing_links().iter().any(|link| link.contains(&survey.me)) {
             return;

@@ -10,7 +10,7 @@ use model::controller::{Duty, Image};
 use model::{NodeId, ReplicaId};
 use raft::Goal;
 
-/// Voters that the controller grows to by itself.
+/// The controller promotes learners automatically until it has this many voters.
 const VOTERS: usize = 3;
 
 /// How suitable a replica is as a voter, from best to worst.

@@ -99,7 +99,7 @@ impl ConsumerDiscovery {
 }
 
 /// Asks `node` to report its consumers, and returns its id if it has none. Retries for a live node, because the first
-/// request to a node fails while the connection is being opened, and an idle node never reports by itself.
+/// request to a node fails while the connection is being opened, and an idle node reports only when asked.
 async fn ask_if_idle(context: DeliveryContext, node: NodeId, group: GroupId) -> Option<NodeId> {
     let until = Instant::now() + GRACE;
     loop {
