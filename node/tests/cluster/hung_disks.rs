@@ -1,12 +1,17 @@
 //! A leader that cannot sync or commit limits its queued writes, and sends its producers elsewhere.
+//! The other nodes clean up after a node that is out of service.
 use std::time::Duration;
 
+use model::controller::topology::{DEFAULT_VHOST, QueueSpec};
 use node::Node;
+use node::access::Caller;
 use node::base::{Error, PartitionRef};
 use node::log::AppendRequest;
 use tokio::time::timeout;
 
-use crate::cluster::world::{WAIT_TIMEOUT, World, append, batch, ready, request, topic};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, batch, eventually, ready, request, topic};
+use crate::support::client::Client;
+use crate::support::node::{ask_for, until};
 
 const FOREVER: Duration = Duration::from_secs(3_600);
 
@@ -69,4 +74,36 @@ async fn a_proposed_append_is_answered_when_the_quorum_does_not_return() {
         follower.kill().await;
     }
     assert!(matches!(appending.await, Err(Error::NotLeader { .. })));
+}
+
+/// The ids of the brokers in the Kafka metadata of `node`.
+async fn listed_brokers(node: &Node) -> Vec<u32> {
+    let mut client = Client::connect(node.addresses().kafka).await;
+    let metadata = client.call(12, &ask_for("orders", false)).await;
+    metadata.brokers.iter().map(|broker| u32::try_from(broker.node_id).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_out_of_service_loses_its_exclusive_queues_and_leaves_the_kafka_metadata() {
+    let world = World::new(3, 3);
+    let (partition, healthy, followers) = start(&world).await;
+    let failing = followers[0].rooms();
+    for (rooms, name) in [(failing, "orphaned"), (healthy.rooms(), "kept")] {
+        let spec = QueueSpec { exclusive: Some(rooms.queues.owner(1)), ..QueueSpec::default() };
+        rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap();
+    }
+    let exists = |name: &str| healthy.rooms().queues.queue(DEFAULT_VHOST, name).is_some();
+    assert!(exists("orphaned"));
+    assert_eq!(listed_brokers(&healthy).await, [1, 2, 3]);
+
+    world.disks[&failing.node_id().0].set_sync_min(FOREVER);
+    append(&[healthy.rooms(), followers[1].rooms(), failing], partition, "hangs on one disk").await;
+    eventually("the failed node's queue is deleted", || !exists("orphaned")).await;
+    assert!(failing.verdicts().own().disconnects_clients, "the queue was deleted while its client was connected");
+
+    let others: Vec<u32> = (1..=3).filter(|id| *id != failing.node_id().0).collect();
+    until("metadata without the failed node", || async { (listed_brokers(&healthy).await == others).then_some(()) })
+        .await;
+    assert!(healthy.rooms().is_alive(failing.node_id()), "the failed node must still send heartbeats");
+    assert!(exists("kept"));
 }
