@@ -14,6 +14,8 @@ const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
 /// A slow node looks better as soon as it has no leaderships, so it has to stay fast for a long time.
 const SLOWNESS: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 40 };
 const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
+/// When shared storage stalls, the nodes notice at different times. The first one waits for the verdicts of the others.
+const OUTAGE_AMONG_SLOW_NODES: Hysteresis = Hysteresis { begin_rounds: 15, ..OUTAGE };
 /// How long a node without a majority keeps its clients, although it cannot know whether a better node exists.
 const ISOLATION_ROUNDS: u32 = 20;
 
@@ -52,10 +54,13 @@ impl Rules {
         // After an isolation, heartbeats resume before the probes do. An outage must not begin in between.
         let is_reconnecting =
             network == Some(NodeFault::Isolated) && observation.heartbeats_reach_majority && !self.outage.is_active();
-        let serves_nothing = hung_disk.is_some() || !(observation.logs_work || is_reconnecting);
+        // The verdict on the disk outlasts the hung write. That delay may prolong an outage, but must not begin one.
+        let is_disk_unusable = hung_disk.is_some() && (observation.is_disk_hung || self.outage.is_active());
+        let serves_nothing = is_disk_unusable || !(observation.logs_work || is_reconnecting);
         let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
         let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
-        let outage = self.outage.update(outage, OUTAGE);
+        let may_be_shared = is_disk_unusable && !is_isolated && !has_faster_majority(survey, NodeFault::DiskSlow);
+        let outage = self.outage.update(outage, if may_be_shared { OUTAGE_AMONG_SLOW_NODES } else { OUTAGE });
         Verdict { fault: outage.or(failure).or(slowness), is_out_of_service: outage.is_some(), ..Verdict::default() }
     }
 
@@ -83,8 +88,11 @@ fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault>
 /// A node is slow only in comparison with a majority that is fast, so general overload is not a fault of any node.
 fn slowness(survey: &Survey) -> Option<NodeFault> {
     let fault = survey.reports.get(&survey.me)?.slowness()?;
-    let is_faster = |node| survey.reports.get(&node).is_some_and(|report| report.outperforms(fault));
-    survey.has_majority(is_faster).then_some(fault)
+    has_faster_majority(survey, fault).then_some(fault)
+}
+
+fn has_faster_majority(survey: &Survey, fault: NodeFault) -> bool {
+    survey.has_majority(|node| survey.reports.get(&node).is_some_and(|report| report.outperforms(fault)))
 }
 
 /// How many rounds in a row it takes to confirm that a fault has begun or ended.

@@ -74,6 +74,28 @@ fn the_end_of_a_short_isolation_starts_no_outage() {
 }
 
 #[test]
+fn a_disk_that_has_resumed_starts_no_outage() {
+    let linked = survey(3, &[&[], &[], &[]]);
+    let mut rules = Rules::default();
+    assert!(after_seconds(2, &mut rules, &linked, HUNG).has_failed());
+    assert_eq!(after_seconds(1, &mut rules, &linked, WORKING).outage(), None);
+    assert_eq!(after_seconds(2, &mut rules, &linked, HUNG).outage(), Some(NodeFault::DiskHung));
+    assert_eq!(after_seconds(1, &mut rules, &linked, WORKING).outage(), Some(NodeFault::DiskHung));
+}
+
+#[test]
+fn the_first_node_to_notice_a_stall_of_all_disks_keeps_its_clients() {
+    let mut stalled = survey(3, &[&[], &[], &[]]);
+    stalled.reports.values_mut().for_each(|report| report.disk_wait_percent = 50);
+    assert_eq!(lasting(&stalled, HUNG).outage(), Some(NodeFault::DiskHung), "a slow disk is better than a hung one");
+
+    let mut rules = Rules::default();
+    assert_eq!(after_seconds(8, &mut rules, &stalled, HUNG).outage(), None);
+    stalled.reports.values_mut().for_each(|report| report.verdict.fault = Some(NodeFault::DiskHung));
+    assert_eq!(after_seconds(60, &mut rules, &stalled, HUNG).outage(), None);
+}
+
+#[test]
 fn a_short_or_single_link_failure_is_no_fault_of_the_node() {
     let mut rules = Rules::default();
     for _ in 0..10 {
