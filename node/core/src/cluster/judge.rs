@@ -102,8 +102,12 @@ impl<'a> Judge<'a> {
     /// Whether this node's clients can use the controller or any replicated log, or the cluster replicates nothing.
     fn logs_work(&self, survey: &Survey) -> bool {
         let router = &self.base.router;
+        let has_better_nodes = survey.has_healthy_majority();
         let works = |group: GroupId, voters: &[NodeId]| {
-            let Some(leader) = self.base.leader(group).node else { return false };
+            // A node with a blocked peer port gets no heartbeats, so `Base::leader` reports no leader at all. The node
+            // still commits over its own connections, which counts if its clients have no better node.
+            let leader = if has_better_nodes { self.base.leader(group).node } else { router.leader(group).node };
+            let Some(leader) = leader else { return false };
             let has_quorum = leader != survey.me || router.raft(group).is_some_and(|raft| raft.status_now().leads());
             has_quorum && survey.are_linked(survey.me, leader) && survey.can_commit(leader, voters)
         };
