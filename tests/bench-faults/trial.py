@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 import time
+from collections import Counter
 from dataclasses import asdict
 from itertools import pairwise
 
@@ -20,6 +21,7 @@ from scenarios import CLIENT_TIMEOUT, CLUSTER_WIDE, FAULT_LOGGED, FAULTS, HAPROX
 from workload import Amqp, Client, Kafka
 
 CLUSTERS: dict[str, type[Cluster]] = {"flotilla": Flotilla, "rabbitmq": Rabbit, "nats": Nats}
+# The read back ends after this many seconds without progress.
 READ_BACK_TIMEOUT = 90
 
 
@@ -63,9 +65,15 @@ def read_back(cluster: Cluster, clients: list[Client], result: Result) -> None:
     # A queue deletes the messages that its consumers have received.
     readers = verifiers + [client for client in clients if client.protocol is Amqp and client.role == "consumer"]
 
+    missing = acknowledged
     deadline = time.monotonic() + READ_BACK_TIMEOUT
-    while (missing := acknowledged - messages(readers)) and time.monotonic() < deadline:
+    while missing and time.monotonic() < deadline:
         time.sleep(0.5)
+        if found := missing & messages(readers):
+            missing = missing - found
+            deadline = time.monotonic() + READ_BACK_TIMEOUT
+            by_protocol = Counter(message.decode().partition("-")[0] for message in missing)
+            print(f"{time.monotonic():.1f} not read back yet: {dict(by_protocol)}")
     # A verifier that has received a newer message has read past all acknowledged ones.
     if not missing or all(messages([verifier]) - acknowledged - {b"setup"} for verifier in verifiers):
         result.lost = len(missing)
