@@ -14,9 +14,10 @@ use model::controller::topology::{LogKind, Queue};
 use model::partition::History;
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
+use self::shortage::{Sample, bytes_to_delete};
 use super::Queues;
 use crate::access::{Caller, Delete, Forbidden, Permit, Read};
 use crate::base::AskError;
@@ -25,10 +26,12 @@ use crate::log_limit::LogLimit;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
 
-/// Between two looks at the disk.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The store gets this much longer to return the space of a trim. An earlier look would delete as much again.
-const SPACE_RETURNS: Duration = Duration::from_secs(3);
+mod shortage;
+
+/// The time between two checks of the free space.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a trim, in which the local replicas learn of it from their leaders.
+const TRIM_DELAY: Duration = Duration::from_secs(3);
 /// Queues that are trimmed at the same time.
 const TRIMS_AT_ONCE: usize = 8;
 
@@ -123,19 +126,12 @@ impl Queues {
     /// Deletes history while this node's disk has less than 1.5 times its floor free. Never returns.
     pub async fn reclaim_history(self) {
         let floor = self.config.storage.disk_free_bytes_min;
+        let wanted_free = floor.saturating_add(floor / 2);
         let logged = LogLimit::default();
         loop {
-            sleep(CHECK_INTERVAL).await;
-            let Ok(free) = self.reader.disk_free() else { continue };
-            let lacking = floor.saturating_add(floor / 2).saturating_sub(free);
-
-            // The first look asks no other node, since a disk may stay full for long with nothing to reclaim.
-            if lacking == 0 || self.reclaimable(&self.image()).is_empty() {
-                continue;
-            }
-
+            let lacking = wait_for_shortage(&self, wanted_free).await;
             if self.reclaim(lacking, &logged).await.is_some() {
-                sleep(SPACE_RETURNS).await;
+                sleep(TRIM_DELAY).await;
             } else if logged.count("").is_some() {
                 tracing::warn!(
                     "the disk is nearly full, but queue history is not deleted: cannot determine which consumer \
@@ -194,6 +190,53 @@ impl Queues {
         let asked = shards.iter().map(|shard| self.ask_leader(shard.group, CommittedTopics { shard: shard.group }));
         Some(try_join_all(asked).await.ok()?.into_iter().flatten().collect())
     }
+}
+
+/// Waits until history must be deleted for the disk to have `wanted_free` bytes free. Returns the bytes to delete.
+async fn wait_for_shortage(queues: &Queues, wanted_free: u64) -> u64 {
+    let mut since = Instant::now();
+    let mut previous = None;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let Some(sample) = sample_shortage(queues, wanted_free).await else {
+            since = Instant::now();
+            previous = None;
+            continue;
+        };
+
+        let Some(earlier) = previous.replace(sample) else { continue };
+        let bytes = bytes_to_delete(wanted_free, [earlier, sample], since.elapsed());
+        if bytes > 0 {
+            return bytes;
+        }
+    }
+}
+
+/// Measures the disk if it is short of space and holds history that may be deleted. This asks no other node, because a
+/// disk can stay full for a long time.
+async fn sample_shortage(queues: &Queues, wanted_free: u64) -> Option<Sample> {
+    if queues.reader.disk_free().ok()? >= wanted_free || queues.reclaimable(&queues.image()).is_empty() {
+        return None;
+    }
+    let unpurged = unpurged_bytes(queues);
+    let disk = queues.reader.measure_disk_use().await.ok()?;
+    Some(Sample { disk, unpurged })
+}
+
+/// The bytes that this node's replicas are about to delete: the logs of deleted topics, and the entries below a log
+/// start whose purge is under way or waits for a backup.
+fn unpurged_bytes(queues: &Queues) -> u64 {
+    let image = queues.image();
+    let mut bytes = 0;
+    for local in queues.router.locals() {
+        let Some(space) = local.raft().space() else { continue };
+        if image.topic_by_id(local.placement().id).is_none() {
+            bytes += space.bytes;
+        } else if space.target.is_some() || space.is_copied {
+            bytes += space.bytes.saturating_sub(space.retained);
+        }
+    }
+    bytes
 }
 
 /// Why the queue's settled messages are meant for other readers too, if they are.
