@@ -64,9 +64,18 @@ impl Group {
 
     /// The new log start that retention allows at `now_ms`, if any. It never passes a message that a cursor still
     /// needs.
+    ///
+    /// A stream that a trim has emptied gets its current log start. Proposing that causes a checkpoint at the log end,
+    /// without which the last segment would stay on disk.
     pub fn expired(&self, rules: &Rules, now_ms: i64) -> Option<i64> {
         self.published()
             .with_checkpoints(|machine, checkpoints| {
+                let checkpointed = checkpoints.marks().next_back().map_or(0, |mark| mark.position);
+                let last_segment = machine.state().log_bytes.saturating_sub(checkpointed);
+                if machine.log_start() == machine.next_offset() && last_segment >= SPARSE_BYTES {
+                    return Some(machine.log_start());
+                }
+
                 let expired = rules.expired(now_ms, machine, checkpoints.marks())?;
                 let start = machine.needed_from().map_or(expired, |needed| needed.min(expired));
                 (start > machine.log_start()).then_some(start)

@@ -134,7 +134,9 @@ impl StateMachine {
             self.published.count(bytes);
         }
         let freed = |reply: &Reply| matches!(reply, Reply::LogStart(_) | Reply::Relocated(true));
-        if (replies.iter().any(|(_, reply)| freed(reply)) || planted::is(Bug::PurgePastReader))
+        // The commands and limits of a stream move the log start too, with replies of their own.
+        let is_trimmed = out.effects.iter().any(|effect| matches!(effect, Effect::LogStart(_)));
+        if (is_trimmed || replies.iter().any(|(_, reply)| freed(reply)) || planted::is(Bug::PurgePastReader))
             && state.purge_target(state.checkpoints.base()).is_some()
         {
             self.published.snapshot_due.notify_one();

@@ -95,7 +95,8 @@ impl Writer {
             ),
         ];
         ops.retain(|_| !planted::is(Bug::DroppedTruncation));
-        let change = Change::Ops { ops, sync: true, reclaim: None };
+        let freed = (Table::Log, keys::log_from(group, from), keys::log_end(group));
+        let change = Change::Ops { ops, sync: true, reclaim: Some(freed) };
         self.edit(group, Edit::TruncateAfter(index), |_| change, done);
     }
 

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::Reply;
-use model::command::Payload;
+use model::command::{Payload, Tag};
+use model::level::Level;
 use model::machine::AppendReply;
 use model::retention::{Rules, Segment};
+use model::stream::{Batch, Command};
 use raft::backup::{Cut, Frame, Restore};
 use raft::{Error, Group, Kind};
 use storage::RowKind;
@@ -96,6 +98,34 @@ async fn every_replica_frees_what_the_log_start_has_passed() {
     assert!((14..30).contains(&kept), "{kept} records of 600 bytes are kept");
     cut(&group, start).await;
     assert_eq!(group.expired(&rules, 0), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_trim_purges_at_once_and_retention_frees_the_last_segment() {
+    let (cluster, leader) = cluster().await;
+    cluster.nodes[&leader].raise_level(Level::V4.number());
+    let group = cluster.group(leader);
+    let run = async |command: Command| {
+        let payload = Payload::command(Tag::StreamBatch, 1, storage::codec::encode(&Batch(vec![command])));
+        let reply = group.propose(vec![payload]).await.remove(0).unwrap().reply;
+        assert!(matches!(&reply, Reply::Stream(replies) if replies[0].is_ok()), "{reply:?}");
+    };
+    run(Command::Begin).await;
+    fill(&group, 0..100).await;
+    run(Command::Trim { before: 60 }).await;
+    purged(&cluster, &[1, 2, 3]).await;
+
+    let unlimited = Rules::new(-1, -1, i64::MAX, -1);
+    group.set_segment(unlimited.segment);
+    fill(&group, 100..700).await;
+    assert_eq!(group.expired(&unlimited, 0), None);
+    run(Command::Trim { before: 700 }).await;
+    assert_eq!(group.expired(&unlimited, 0), Some(700));
+
+    cut(&group, 700).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(Some(purged(&cluster, &[1, 2, 3]).await), group.metrics().last);
+    assert_eq!(group.expired(&unlimited, 0), None);
 }
 
 /// The leader keeps offering its newest checkpoint to a dead follower, even while the checkpoint is not yet written.

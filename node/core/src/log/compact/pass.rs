@@ -108,8 +108,13 @@ impl<'a> Pass<'a> {
         // If the keys filled the memory, this pass covers only the first part of a log that is dirty enough. It runs
         // whatever it frees, so that the next pass can continue after it.
         let is_part = self.end < self.work.end;
-        if !self.work.overdue && !is_part && !self.is_worth_it().await? {
-            return Ok(Outcome::NotWorth);
+        let is_optional = !self.work.overdue && !is_part;
+        // On a full disk a required pass is measured too, because only a small pass may run there.
+        if is_optional || self.log.lacks_space(self.local).is_some() {
+            let is_worth_it = self.is_worth_it().await?;
+            if is_optional && !is_worth_it {
+                return Ok(Outcome::NotWorth);
+            }
         }
         self.move_all().await
     }
