@@ -4,13 +4,13 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
 use model::command::Payload;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -40,14 +40,14 @@ pub struct Reader {
     queue: Arc<Queue>,
     rereads: Arc<RereadCache>,
     /// The last result of [`Self::measure_disk_use`].
-    used_bytes: Arc<AtomicU64>,
+    measured_usage: Arc<Mutex<DiskUsage>>,
     /// See [`crate::Options::aside_pauses`].
     aside_pauses: u32,
 }
 
 impl Reader {
     pub(crate) fn new(engine: Arc<dyn Engine>, tails: Arc<Tails>, queue: Arc<Queue>, aside_pauses: u32) -> Self {
-        Reader { engine, tails, queue, rereads: Arc::default(), used_bytes: Arc::default(), aside_pauses }
+        Reader { engine, tails, queue, rereads: Arc::default(), measured_usage: Arc::default(), aside_pauses }
     }
 
     /// The entries in `from..to`, as far as the log has them, until `max_bytes` of payload; one at least if there is
@@ -263,14 +263,14 @@ impl Reader {
         self.queue.stats.clone()
     }
 
-    /// Measures the bytes that the store occupies. This lists the data directory, which can wait for a hung write.
+    /// Measures the bytes that the store occupies. This can wait for a hung write.
     ///
     /// # Errors
     /// `Io`, or `Closed` while the engine shuts down.
-    pub async fn measure_disk_use(&self) -> Result<u64, Error> {
-        let used = housekeeping(&self.engine, |engine| engine.disk_usage()).await?.used;
-        self.used_bytes.store(used, Relaxed);
-        Ok(used)
+    pub async fn measure_disk_use(&self) -> Result<DiskUsage, Error> {
+        let usage = housekeeping(&self.engine, |engine| engine.disk_usage()).await?;
+        *self.measured_usage.lock() = usage;
+        Ok(usage)
     }
 
     /// The space left on the device, and the space taken at the last [`Self::measure_disk_use`].
@@ -278,7 +278,8 @@ impl Reader {
     /// # Errors
     /// `Io`.
     pub fn disk_usage(&self) -> Result<DiskUsage, Error> {
-        Ok(DiskUsage { used: self.used_bytes.load(Relaxed), free: self.disk_free()? })
+        let measured = *self.measured_usage.lock();
+        Ok(DiskUsage { free: self.disk_free()?, ..measured })
     }
 
     /// Space left on the device. Costs next to nothing.

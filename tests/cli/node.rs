@@ -101,6 +101,7 @@ fn a_context_outlives_the_node_that_it_names() {
     shows("node drain 3", "has begun");
     shows("cluster health", "node 3 is drained");
     shows("node describe 2", "open files");
+    shows("node describe 2", "reclaimable");
 
     servers.node(1).kill();
     shows("cluster health", "ready       2,3");

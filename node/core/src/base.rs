@@ -230,7 +230,8 @@ impl Base {
         let least = self.config.storage.disk_free_bytes_min;
         let full = free < least;
         let low = free < least.saturating_add(least / 4);
-        let advice = || self.disk_advice(self.node_id(), self.sizes_here());
+        let advice =
+            || self.disk_advice(self.node_id(), self.sizes_here(), self.reader.disk_usage().ok().map(Into::into));
         if !self.conditions.disk_low.swap(low, Ordering::Relaxed) && low && !full {
             tracing::warn!(free_bytes = free, least, advice = advice(), "the disk is nearly full");
         }
@@ -260,10 +261,13 @@ impl Base {
         self.router.locals().iter().map(|local| (local.group(), self.reader.group_bytes(local.group()))).collect()
     }
 
-    /// Updates the metric of used disk space, which reads the size of every file.
+    /// Updates the metrics of used disk space.
     pub async fn measure_disk_use(&self) {
-        let Ok(used) = self.reader.measure_disk_use().await else { return };
-        self.metrics.storage.disk_used_bytes.set(i64::try_from(used).unwrap_or(i64::MAX));
+        let Ok(usage) = self.reader.measure_disk_use().await else { return };
+        let gauges = &self.metrics.storage;
+        gauges.disk_used_bytes.set(usage.used.cast_signed());
+        gauges.disk_live_bytes.set(usage.used.saturating_sub(usage.reclaimable).cast_signed());
+        gauges.disk_reclaimable_bytes.set(usage.reclaimable.cast_signed());
     }
 
     /// Whether this node belongs to a cluster, and when that changes.

@@ -66,7 +66,7 @@ use crate::log_limit::LogLimit;
 pub use crate::router::{NodeFault, Verdict, Verdicts};
 pub use crate::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
-pub use crate::rpc::questions::{Channels, Member, NodeState, Quorum};
+pub use crate::rpc::questions::{Channels, DiskContents, Member, NodeState, Quorum};
 pub use auto_create::random_topic_id;
 pub use channels::ListedChannel;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};

@@ -319,6 +319,10 @@ pub struct Storage {
     pub disk_free_bytes: Gauge,
     /// Bytes that the log and tables take.
     pub disk_used_bytes: Gauge,
+    /// The used bytes that are not reclaimable.
+    pub disk_live_bytes: Gauge,
+    /// The used bytes that hold deleted data.
+    pub disk_reclaimable_bytes: Gauge,
     /// Batches proposed in one entry.
     pub batches_per_entry: Histogram,
 }
@@ -500,6 +504,14 @@ impl Metrics {
         let (free, used) = (storage.disk_free_bytes.clone(), storage.disk_used_bytes.clone());
         registry.register_with_unit("disk_free", "Free disk space for the data directory", Unit::Bytes, free);
         registry.register_with_unit("disk_used", "Disk space used by logs and tables", Unit::Bytes, used);
+        let live = storage.disk_live_bytes.clone();
+        registry.register_with_unit("disk_live", "Used disk space that is not reclaimable", Unit::Bytes, live);
+        registry.register_with_unit(
+            "disk_reclaimable",
+            "Used disk space that holds deleted data",
+            Unit::Bytes,
+            storage.disk_reclaimable_bytes.clone(),
+        );
         registry.register(
             "batches_per_entry",
             "Record batches per proposed Raft entry",
@@ -567,6 +579,8 @@ impl Storage {
             append_bytes_queued: Gauge::default(),
             disk_free_bytes: Gauge::default(),
             disk_used_bytes: Gauge::default(),
+            disk_live_bytes: Gauge::default(),
+            disk_reclaimable_bytes: Gauge::default(),
             batches_per_entry: Histogram::new(exponential_buckets(1.0, 2.0, 11)),
         }
     }

@@ -132,6 +132,9 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::State => Answered::State(cluster.state_here()),
         Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
         Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
+        Question::DiskContents => {
+            Answered::DiskContents(Report(rooms.reader.disk_usage().map_err(RemoteError::failed)?.into()))
+        }
         Question::Connections => Answered::Connections(cluster.connections_here()),
         Question::Publishers => Answered::Publishers(cluster.publishers_here()),
         Question::Security => Answered::Security(Report(rooms.access.report_here())),

@@ -120,6 +120,26 @@ async fn the_alarm_names_the_setting_and_the_largest_topic_while_history_stays()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_stays_while_reported_space_is_reclaimed_and_goes_when_the_rewrite_is_stuck() {
+    let node = start().await;
+    let queue = purged(&node, "jobs", Arguments::default()).await;
+    node.disk.set_reclaimable(1 << 30, true);
+    leave_free(&node, 5);
+    sleep(A_LOOK).await;
+    assert!(history(&node, &queue).await > BYTES);
+
+    let advice =
+        until("the alarm", || async { node.rooms().monitor.health().await.first().map(|one| one.advice()) }).await;
+    assert!(advice.contains("1.0 GiB of reclaimable data"), "{advice}");
+    let disk = node.rooms().cluster.nodes_with_state().await[0].disk.unwrap();
+    assert_eq!(disk.reclaimable_bytes, 1 << 30);
+    assert!((BYTES..1 << 30).contains(&disk.live_bytes), "{disk:?}");
+
+    node.disk.set_reclaimable(1 << 30, false);
+    until_history_is_below(&node, &queue, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_disk() {
     let node = start_with(|config| config.storage.retention_check = Duration::from_millis(100)).await;
     declare(node.rooms(), "jobs", Arguments::default()).await;

@@ -69,6 +69,9 @@ struct Faults {
     rotten: BTreeSet<Bytes>,
     /// Synced entries are missing from the ends of the logs.
     cut_off: bool,
+    /// See [`SimDisk::set_reclaimable`].
+    reclaimable: u64,
+    is_reclaiming: bool,
 }
 
 impl SimDisk {
@@ -160,6 +163,14 @@ impl SimDisk {
     pub fn set_free(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.capacity = state.used.saturating_add(bytes);
+    }
+
+    /// Reports `bytes` of deleted data in addition to the stored rows, and whether a rewrite is freeing them. The free
+    /// space does not change. A simulated disk otherwise frees deleted data at once.
+    pub fn set_reclaimable(&self, bytes: u64, is_reclaiming: bool) {
+        let mut state = self.state.lock();
+        state.faults.reclaimable = bytes;
+        state.faults.is_reclaiming = is_reclaiming;
     }
 
     /// Restores the default capacity.
@@ -552,6 +563,8 @@ impl Engine for SimEngine {
 
     fn disk_usage(&self) -> Result<DiskUsage, Error> {
         let state = self.attached()?;
-        Ok(DiskUsage { used: state.used, free: state.capacity.saturating_sub(state.used) })
+        let Faults { reclaimable, is_reclaiming, .. } = state.faults;
+        let free = state.capacity.saturating_sub(state.used);
+        Ok(DiskUsage { used: state.used + reclaimable, free, reclaimable, is_reclaiming })
     }
 }

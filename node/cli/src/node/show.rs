@@ -74,6 +74,8 @@ pub fn details(node: &NodeReport) -> String {
             ("ready", state.not_ready.as_ref().map_or_else(|| "yes".to_owned(), |why| format!("no: {why}"))),
             ("uptime", uptime(state.uptime_ms)),
             ("disk used", size(state.disk_used_bytes)),
+            ("disk live", size(node.disk.map(|disk| disk.live_bytes))),
+            ("reclaimable", size(node.disk.map(|disk| disk.reclaimable_bytes))),
             (
                 "disk free",
                 format!("{}; writes stop below {}", size(state.disk_free_bytes), bytes(state.disk_free_bytes_min)),

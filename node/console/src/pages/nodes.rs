@@ -94,6 +94,8 @@ fn machine(node: &NodeReport) -> Markup {
         ("ready", state.not_ready.as_ref().map_or("yes".to_owned(), |why| format!("no: {why}"))),
         ("version", state.version.clone()),
         ("disk used", size(state.disk_used_bytes)),
+        ("disk live", size(node.disk.map(|disk| disk.live_bytes))),
+        ("reclaimable", size(node.disk.map(|disk| disk.reclaimable_bytes))),
         ("disk free", size(state.disk_free_bytes)),
         ("minimum free disk for writes", bytes(state.disk_free_bytes_min)),
         ("memory", format!("{} of {}", size(state.memory_bytes), size(state.memory_total_bytes))),

@@ -1,5 +1,5 @@
 //! Version, uptime, disk and memory of every node, asked of the nodes when an operator wants them. Only reads.
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use super::{Cluster, NodeReport};
 use crate::rpc::questions::NodeState;
@@ -12,7 +12,10 @@ impl Cluster {
     pub async fn nodes_with_state(&self) -> Vec<NodeReport> {
         let asked = self.nodes().into_iter().map(async |mut node| {
             if node.alive {
-                node.state = self.ask(node.id, requests::State {}).await.ok();
+                let (state, disk) =
+                    join(self.ask(node.id, requests::State {}), self.ask(node.id, requests::DiskContents {})).await;
+                node.state = state.ok();
+                node.disk = disk.ok();
             }
             node
         });

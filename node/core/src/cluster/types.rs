@@ -80,6 +80,10 @@ pub struct NodeReport {
     /// newest peer format is below 16.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<super::NodeState>,
+    /// The live and reclaimable bytes on the node's disk. Absent if the node does not respond, or if its newest peer
+    /// format is below 19.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<super::DiskContents>,
 }
 
 /// The addresses of a node's listeners.

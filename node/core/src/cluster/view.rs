@@ -99,6 +99,7 @@ impl Cluster {
             .to_owned(),
             formats: self.peers.directory().formats_of(node.id, node.store),
             state: None,
+            disk: None,
         };
         image.nodes.values().map(|node| report(node)).collect()
     }

@@ -20,8 +20,8 @@ use crate::rpc::cursors::{
 };
 use crate::rpc::digests::{NodeDigests, ReplicaDigests};
 use crate::rpc::questions::{
-    Answered, Channels, ConsumerGroup, GroupMember, GroupState, Member, NodeState, OffsetLookup, PartitionLag,
-    Question, Quorum, Rebalanced,
+    Answered, Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup,
+    PartitionLag, Question, Quorum, Rebalanced,
 };
 use crate::rpc::security::{InsecureClient, Lack, NodeSecurity};
 use crate::rpc::tools;
@@ -70,6 +70,7 @@ fn questions() {
                 Question::Archiver(Named(ArchiveQuestion::Probe { marks: true })),
                 Question::Archiver(Named(ArchiveQuestion::BeginRound));
             Backup: Question::Backup(1 << 40, Named(BackupStep::Resume));
+            DiskContents: Question::DiskContents;
         });
     });
 }
@@ -117,6 +118,7 @@ fn answers() {
             Archiver: Answered::Archiver(Report(archiver()));
             Backup: Answered::Backup(Report(BackupAnswer::Done));
             Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
+            DiskContents: Answered::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
         });
     });
 }

@@ -18,7 +18,7 @@ use super::racks::rack_findings;
 use crate::cluster::{NodeFault, NodeReport};
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
-use crate::rpc::requests::{Security, Sizes};
+use crate::rpc::requests::{DiskContents, Security, Sizes};
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);
@@ -68,8 +68,8 @@ impl Monitor {
         let mut findings = Vec::new();
         for node in self.disk_alarms() {
             findings.push(async move {
-                let sizes = self.ask(node, Sizes {}).await.unwrap_or_default();
-                Finding::DiskLow { node: node.0, advice: self.disk_advice(node, sizes) }
+                let (sizes, disk) = tokio::join!(self.ask(node, Sizes {}), self.ask(node, DiskContents {}));
+                Finding::DiskLow { node: node.0, advice: self.disk_advice(node, sizes.unwrap_or_default(), disk.ok()) }
             });
         }
         join_all(findings).await

@@ -9,6 +9,7 @@ use model::coordinator::share::{ShareChange, ShareSummary};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
+use storage::engine::DiskUsage;
 
 use super::archive::{ArchiveQuestion, ArchiverReport};
 use super::backups::{BackupAnswer, BackupStep, Frames};
@@ -20,7 +21,7 @@ use super::queues::QueueStats;
 use super::security::NodeSecurity;
 use super::tools;
 use super::transactions::{TransactionAnswer, TransactionQuestion};
-use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18};
+use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18, V19};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 /// As much as a frame carries: the consumer groups of one node may have a million offsets.
@@ -114,6 +115,8 @@ pub enum Question {
     Archiver(Named<ArchiveQuestion>),
     /// A step of the backup with this id. `Frames` answers a read.
     Backup(u64, Named<BackupStep>),
+    /// The live and the reclaimable bytes of the receiver's store.
+    DiskContents,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -165,6 +168,7 @@ pub enum Answered {
     Backup(Report<BackupAnswer>),
     /// `None` if the group's topic was deleted.
     Frames(Option<Frames>),
+    DiskContents(Report<DiskContents>),
 }
 
 /// The version and resource usage of a node. A value is null if the operating system does not provide it.
@@ -190,6 +194,21 @@ pub struct NodeState {
     pub files_max: u64,
     /// The reason why the node is not ready, as reported by `/readyz`; null if the node is ready.
     pub not_ready: Option<String>,
+}
+
+/// How the used disk space of a node divides into live and deleted data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct DiskContents {
+    /// Used disk space that is not reclaimable, including indexes and the write-ahead log.
+    pub live_bytes: u64,
+    /// Used disk space that holds deleted data. Recent deletions may not be counted yet.
+    pub reclaimable_bytes: u64,
+}
+
+impl From<DiskUsage> for DiskContents {
+    fn from(usage: DiskUsage) -> Self {
+        Self { live_bytes: usage.used.saturating_sub(usage.reclaimable), reclaimable_bytes: usage.reclaimable }
+    }
 }
 
 /// The channels of one node, or of several.
@@ -354,6 +373,7 @@ impl Question {
             Self::ShareGroup(..) => V18,
             Self::Archiver(_) => V18,
             Self::Backup(..) => V18,
+            Self::DiskContents => V19,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -98,6 +98,10 @@ requests! {
         Question::State;
         Answered::State(state) => state
     }
+    DiskContents {} -> questions::DiskContents, Reads within 2_000 ms {
+        Question::DiskContents;
+        Answered::DiskContents(report) => report.0
+    }
     Digests {} -> NodeDigests, Reads within 2_000 ms {
         Question::Digests;
         Answered::Digests(report) => report.0
