@@ -22,7 +22,7 @@ const FOLDER: &str = "FLOTILLA_KILL_FOLDER";
 const SEED: &str = "FLOTILLA_KILL_SEED";
 const GROUPS: [GroupId; 3] = [GroupId(1024), GroupId(1025), GroupId(1026)];
 
-fn rounds(short: u64, long: u64) -> u64 {
+pub(super) fn rounds(short: u64, long: u64) -> u64 {
     if std::env::var_os("FLOTILLA_LONG").is_some() { long } else { short }
 }
 
@@ -189,7 +189,7 @@ fn newest_wal(folder: &Path) -> PathBuf {
 }
 
 /// Names and sizes of a folder's files.
-fn listing(folder: &Path) -> BTreeMap<OsString, u64> {
+pub(super) fn listing(folder: &Path) -> BTreeMap<OsString, u64> {
     let files = std::fs::read_dir(folder).expect("folder").flatten();
     // RocksDB may delete a file during the listing.
     files.filter_map(|file| Some((file.file_name(), file.metadata().ok()?.len()))).collect()
@@ -197,7 +197,7 @@ fn listing(folder: &Path) -> BTreeMap<OsString, u64> {
 
 /// Waits until RocksDB's own threads have had nothing to do in a folder for a second.
 #[allow(clippy::disallowed_methods, reason = "waits for threads in real time")]
-fn await_stillness(folder: &Path) {
+pub(super) fn await_stillness(folder: &Path) {
     let started = Instant::now();
     let mut seen = listing(folder);
     let mut since = started;

@@ -4,3 +4,7 @@ mod damage;
 mod golden;
 mod kill;
 mod purges;
+mod rewrite;
+#[allow(dead_code, reason = "these tests never remove the ballast")]
+#[path = "../../../tests/crash/small_disk.rs"]
+mod small_disk;
