@@ -19,6 +19,7 @@ pub mod config;
 pub mod controller;
 pub mod coordinator;
 pub mod cursor;
+pub mod delta_deque;
 pub mod exchange;
 pub mod ids;
 pub mod invariants;

@@ -15,7 +15,7 @@ mod streams;
 mod transactions;
 mod verify;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::stream::Extent;
 pub use checkpoint::{Checkpoint, Mark};
@@ -34,6 +34,7 @@ use transactions::Transactions;
 use crate::apply::{At, Effect};
 use crate::command::{Header, Payload, Tag};
 use crate::cursor::Batch;
+use crate::delta_deque::DeltaDeque;
 use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::Producers;
@@ -45,7 +46,7 @@ use crate::{check, limits};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionMachine {
     state: State,
-    sparse: VecDeque<Sparse>,
+    sparse: DeltaDeque<Sparse, 4>,
     epochs: BTreeMap<u64, i64>,
     dead: BTreeSet<DeadBatch>,
     producers: Producers,
@@ -53,6 +54,42 @@ pub struct PartitionMachine {
     moved: MovedTable,
     cursors: Cursors,
     stream: StreamState,
+}
+
+/// [`PartitionMachine::restore`] for a caller that reads the rows in steps.
+#[derive(Debug, Default)]
+pub struct Restoration {
+    machine: PartitionMachine,
+    cursors: cursors::Restored,
+    stream: stream::Restored,
+}
+
+impl Restoration {
+    pub fn put(&mut self, row: Write) {
+        match self.cursors.put(row) {
+            Some(Write::Stream(row)) => self.stream.put(row),
+            Some(row) => self.machine.put(row),
+            None => {}
+        }
+    }
+
+    pub fn finish(self) -> PartitionMachine {
+        let mut machine = self.machine;
+        machine.cursors = self.cursors.finish();
+        match self.stream.finish() {
+            Ok(stream) => machine.stream = stream,
+            Err(broken) => machine.cursors.broken = Some(broken),
+        }
+        machine.cursors.reserve(machine.stream.bytes());
+
+        // Stored rows arrive in order, so a restart never holds all points uncompressed.
+        if !machine.sparse.iter().is_sorted_by_key(|point| point.index) {
+            let mut points: Vec<Sparse> = machine.sparse.iter().collect();
+            points.sort_unstable_by_key(|point| point.index);
+            machine.sparse = points.into_iter().collect();
+        }
+        machine
+    }
 }
 
 /// The body of an entry of commands, which the host decodes.
@@ -68,24 +105,11 @@ impl PartitionMachine {
 
     /// The machine that wrote `rows`, given the last row of each key in any order, or all rows in the order of writing.
     pub fn restore(rows: impl Iterator<Item = Write>) -> Self {
-        let mut machine = Self::default();
-        let mut cursors = cursors::Restored::default();
-        let mut stream = stream::Restored::default();
-        for row in rows.filter_map(|row| cursors.put(row)) {
-            match row {
-                Write::Stream(row) => stream.put(row),
-                row => machine.put(row),
-            }
+        let mut restoration = Restoration::default();
+        for row in rows {
+            restoration.put(row);
         }
-
-        machine.cursors = cursors.finish();
-        match stream.finish() {
-            Ok(stream) => machine.stream = stream,
-            Err(broken) => machine.cursors.broken = Some(broken),
-        }
-        machine.cursors.reserve(machine.stream.bytes());
-        machine.sparse.make_contiguous().sort_unstable_by_key(|point| point.index);
-        machine
+        restoration.finish()
     }
 
     /// Applies one entry. No bytes can stop the machine; a batch that it cannot accept takes no offset.
@@ -237,9 +261,10 @@ impl PartitionMachine {
         let mut budget = limits::FORGET_PER_APPLY_MAX;
         budget -= self.moved.forget(self.state.log_start, budget, out);
         let first_place = self.first_in_place();
-        while budget > 0 && self.sparse.get(1).is_some_and(|second| second.base_offset <= first_place) {
+        while budget > 0 && self.sparse.second().is_some_and(|second| second.base_offset <= first_place) {
             let gone = self.sparse.pop_front().map(|point| point.index).unwrap_or_default();
-            check!(self.sparse[0].index > gone, SparseOrdered, "point {gone} is not the first");
+            let was_first = self.sparse.front().is_some_and(|next| next.index > gone);
+            check!(was_first, SparseOrdered, "point {gone} is not the first");
             out.writes.push(Write::SparseGone(gone));
             budget -= 1;
         }
@@ -255,7 +280,7 @@ impl PartitionMachine {
         match row {
             Write::State(state) => self.state = state,
             Write::Sparse(point) => self.sparse.push_back(point),
-            Write::SparseGone(index) => self.sparse.retain(|point| point.index != index),
+            Write::SparseGone(index) => self.sparse = self.sparse.iter().filter(|point| point.index != index).collect(),
             Write::Epoch(Epoch { term, start_offset }) => drop(self.epochs.insert(term, start_offset)),
             Write::EpochGone(term) => drop(self.epochs.remove(&term)),
             Write::Dead(dead) => drop(self.dead.insert(dead)),

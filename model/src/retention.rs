@@ -76,8 +76,14 @@ impl Rules {
         machine: &PartitionMachine,
         marks: impl Iterator<Item = &'a Mark>,
     ) -> Option<i64> {
+        // A compacted log has a mark for each relocated range, and usually no limit that would need those marks.
+        let rules = self.for_stream(machine.stream());
+        if rules.ms.is_none() && rules.bytes.is_none() {
+            return None;
+        }
+
         let marks = machine.retention_marks(marks);
-        let expired = self.for_stream(machine.stream()).log_start(now_ms, machine.state(), marks.iter())?;
+        let expired = rules.log_start(now_ms, machine.state(), marks.iter())?;
         Some(expired.min(machine.last_stable_offset()))
     }
 

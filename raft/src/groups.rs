@@ -148,6 +148,7 @@ impl RaftGroups {
             let watch = (kind == Kind::Partition).then(|| LogWatch::new(options.fairness.clone(), group));
             let log = LogStore::open(group, writer.clone(), reader.clone()).map_err(quarantined)?.watched(watch);
             let machine = StateMachine::open(group, kind, writer.clone(), reader.clone(), options.effects.clone())
+                .await
                 .map_err(quarantined)?;
             let published = machine.published();
             let last = log.last().map_err(quarantined)?;

@@ -29,6 +29,7 @@ mod published;
 mod purge;
 mod quarantine;
 mod read_ahead;
+mod recovery;
 mod roles;
 mod settings;
 mod sleep;
@@ -45,6 +46,8 @@ mod wire;
 
 #[cfg(test)]
 mod golden_tests;
+#[cfg(test)]
+mod recovery_tests;
 #[cfg(test)]
 mod suite_tests;
 

@@ -16,48 +16,26 @@ use model::partition::{Checkpoint, Mark, PartitionMachine};
 use model::planted::{self, Bug};
 use model::{Effect, GroupId, Out, Reply, Write};
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use serde::{Deserialize, Serialize};
 use storage::{LogEntry, Reader, Row, RowKind, Writer, codec};
 use tokio::sync::watch;
 
 use crate::log_store::{awaited, failed, purge_mark, settled};
 use crate::machine::Machine;
 use crate::published::{Published, State};
+use crate::recovery::{AppliedRow, PARTITION_ROWS, STATE_BYTES_MAX, recover_partition};
 use crate::settings::FRAME_BYTES;
 use crate::snapshot::checkpoint::{self, Checkpoints};
 use crate::snapshot::{SnapshotBuilder, Snapshots, Source};
 use crate::types::{
-    EntryPayload, LogId, Position, SMALL_BYTES_MAX, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
-    invalid, to_payload,
+    EntryPayload, LogId, Position, SetMembers, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, invalid,
+    to_payload,
 };
 use crate::{Effects, Kind, quarantine, read_ahead};
 
 /// Entries applied under one lock and stored in one batch.
 const RUN_ENTRIES: usize = 256;
-/// Bytes that one row or the checkpoint of a partition may have.
-const STATE_BYTES_MAX: usize = codec::LIMIT_MAX;
-/// The tables of a partition.
-const PARTITION_ROWS: [RowKind; 10] = [
-    RowKind::State,
-    RowKind::Sparse,
-    RowKind::Epoch,
-    RowKind::Dead,
-    RowKind::Producer,
-    RowKind::Moved,
-    RowKind::Clean,
-    RowKind::Cursor,
-    RowKind::Inbox,
-    RowKind::Recent,
-];
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
-
-/// The last applied entry and the membership, written together with the machine's rows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct AppliedRow {
-    last: Option<Position>,
-    members: SetMembers,
-}
 
 /// The state machine of one group.
 pub(crate) struct StateMachine {
@@ -68,11 +46,11 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Recovers the group's machine. May block on the device.
+    /// Recovers the group's machine.
     ///
     /// # Errors
     /// `InvalidData` when the rows contradict each other: quarantine the replica.
-    pub(crate) fn open(
+    pub(crate) async fn open(
         group: GroupId,
         kind: Kind,
         writer: Writer,
@@ -80,7 +58,7 @@ impl StateMachine {
         effects: Option<Effects>,
     ) -> io::Result<Self> {
         let state = match kind {
-            Kind::Partition => recover_partition(group, &reader)?,
+            Kind::Partition => *recover_partition(group, &reader).await?,
             Kind::Controller => State::new(Machine::Controller(Box::default())),
             Kind::Coordinator => State::new(Machine::Coordinator(Box::default())),
         };
@@ -248,49 +226,18 @@ impl StateMachine {
         Source::New(SnapshotMeta { last_log_id: state.last, last_membership: state.members.clone() }, data)
     }
 
-    /// The rows that replace all stored tables of the partition with `writes`.
-    fn replacing(&self, writes: &[Write]) -> io::Result<Vec<Row>> {
-        let mut rows = Vec::new();
+    /// The tables in which the partition has rows. Only those are cleared, because each range deletion slows down
+    /// RocksDB's reads until the next flush.
+    fn used_tables(&self) -> io::Result<Vec<RowKind>> {
+        let mut used = Vec::new();
         for kind in PARTITION_ROWS {
-            let old = self.snapshots.reader.rows(self.group, kind).map_err(|error| failed(&error))?;
-            rows.extend(old.into_iter().map(|(suffix, _)| Row { group: self.group, kind, suffix, value: None }));
-        }
-        rows.extend(writes.iter().map(|write| self.row(write)));
-        Ok(rows)
-    }
-}
-
-fn recover_partition(group: GroupId, reader: &Reader) -> io::Result<State> {
-    let mut writes = Vec::new();
-    for kind in PARTITION_ROWS {
-        for (_, value) in reader.rows(group, kind).map_err(|error| failed(&error))? {
-            let write: Write = codec::decode(&value, STATE_BYTES_MAX).map_err(|error| invalid("row", error))?;
-            let forgotten = matches!(write, Write::Producer(_)) && planted::is(Bug::ProducersNotRestored);
-            if !forgotten {
-                writes.push(write);
+            let first = self.snapshots.reader.rows_from(self.group, kind, &[], 1).map_err(|error| failed(&error))?;
+            if !first.is_empty() {
+                used.push(kind);
             }
         }
+        Ok(used)
     }
-    let machine = PartitionMachine::restore(writes.into_iter());
-    if let Some(broken) = machine.breach() {
-        return Err(invalid("rows", format_args!("invariant {} is violated", broken.name())));
-    }
-    let row = reader.row(group, RowKind::Applied).map_err(|error| failed(&error))?;
-    let row: Option<AppliedRow> = row
-        .map(|bytes| codec::decode(&bytes, SMALL_BYTES_MAX).map_err(|error| invalid("applied row", error)))
-        .transpose()?;
-    let (last, members) = row.map_or((None, SetMembers::default()), |row| (row.last, row.members));
-    let said = last.map_or(0, |last| last.index);
-    let is = machine.applied().0;
-    if said != is && !planted::is(Bug::TablesAheadOfApplied) {
-        return Err(invalid("applied row", format_args!("index {said} differs from the state machine's index {is}")));
-    }
-    Ok(State {
-        last: last.map(LogId::from),
-        members: members.to_raft()?,
-        checkpoints: Checkpoints::load(reader, group)?,
-        ..State::new(Machine::Partition(Box::new(machine)))
-    })
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
@@ -415,14 +362,15 @@ impl StateMachine {
         let machine = machine.map_err(|id| invalid("snapshot", format_args!("invariant {} is violated", id.name())))?;
         let members = meta.last_membership.clone();
         let mark = Mark::of(&state, leader_ts);
-        // Rows of earlier entries may still be queued. `replacing` has to see them, or they would survive the snapshot.
+        // Rows of earlier entries may still be queued. `used_tables` must see them, or they would survive the snapshot.
         settled(&self.snapshots.writer).await?;
-        let mut rows = self.replacing(&machine.rows())?;
+        let cleared = self.used_tables()?;
+        let mut rows: Vec<Row> = machine.rows().iter().map(|write| self.row(write)).collect();
         rows.push(self.applied_row(meta.last_log_id, &members));
         rows.extend(checkpoint::rows(self.group, mark, &members, snapshot.clone()));
         rows.push(purge_mark(self.group, &last));
         let (done, wait) = awaited();
-        self.snapshots.writer.purge(self.group, last.index, rows, done);
+        self.snapshots.writer.purge_and_clear(self.group, last.index, &cleared, rows, done);
         wait.await?;
         let segment = self.published.read().checkpoints.segment;
         let checkpoints = Checkpoints::installed(mark, snapshot.len() as u64, segment);

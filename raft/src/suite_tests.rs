@@ -14,10 +14,10 @@ use crate::types::TypeConfig;
 
 const GROUP: GroupId = GroupId(1024);
 
-fn stores(engine: Arc<dyn storage::Engine>, kind: Kind) -> (LogStore, StateMachine) {
+async fn stores(engine: Arc<dyn storage::Engine>, kind: Kind) -> (LogStore, StateMachine) {
     let (writer, reader) = storage::open(engine, storage::Options::default()).unwrap();
     let log = LogStore::open(GROUP, writer.clone(), reader.clone()).unwrap();
-    let machine = StateMachine::open(GROUP, kind, writer, reader, None).unwrap();
+    let machine = StateMachine::open(GROUP, kind, writer, reader, None).await.unwrap();
     (log, machine)
 }
 
@@ -26,7 +26,7 @@ struct OnSim(Kind);
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, SimDisk> for OnSim {
     async fn build(&self) -> Result<(SimDisk, LogStore, StateMachine), StorageError<TypeConfig>> {
         let disk = SimDisk::new(1);
-        let (log, machine) = stores(disk.open(), self.0);
+        let (log, machine) = stores(disk.open(), self.0).await;
         Ok((disk, log, machine))
     }
 }
@@ -64,7 +64,7 @@ mod rocks {
         async fn build(&self) -> Result<(Folder, LogStore, StateMachine), StorageError<TypeConfig>> {
             let folder = Folder(tempfile::tempdir().unwrap());
             let engine = RocksEngine::open(folder.0.path(), RocksOptions::default()).unwrap();
-            let (log, machine) = stores(engine, self.0);
+            let (log, machine) = stores(engine, self.0).await;
             Ok((folder, log, machine))
         }
     }

@@ -197,6 +197,36 @@ impl Reader {
         found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.1, value))).collect()
     }
 
+    /// Like [`Self::rows`], but returns at most `count` rows, from the suffix `from` on. Only an empty result means
+    /// that no rows are left. Blocks on the device.
+    ///
+    /// # Errors
+    /// The engine's error.
+    pub fn rows_from(
+        &self,
+        group: GroupId,
+        kind: RowKind,
+        from: &[u8],
+        count: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let from = keys::meta(kind, group, from);
+        let limit = ScanLimit { rows: count, ..STEP };
+        let found = self.engine.scan(Table::Meta, &from, &keys::meta_end(kind, group), limit, false)?;
+        found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.1, value))).collect()
+    }
+
+    /// Runs `job` on one of the engine's read threads, where it may call the methods that block on the device.
+    ///
+    /// # Errors
+    /// `Closed` if the job panics, or while the engine shuts down.
+    pub async fn on_read_thread<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Reader) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let reader = self.clone();
+        self.blocking(move |_| job(&reader)).await
+    }
+
     /// The row of a kind that has one row per group. Blocks on the device.
     ///
     /// # Errors

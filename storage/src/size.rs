@@ -3,10 +3,17 @@
 //! Invariant: the total is exact under appends; a truncation, purge or restart costs at most `MARK_BYTES` of precision
 //! at each end.
 
-use std::collections::VecDeque;
+use bytes::Bytes;
+use model::GroupId;
+use model::delta_deque::{Columns, DeltaDeque};
+
+use crate::engine::{Engine, ScanLimit, Table};
+use crate::{Error, RowKind, keys};
 
 /// Distance of two marks, bytes.
 pub(crate) const MARK_BYTES: u64 = 1 << 20;
+/// The marks that a start reads at a time. A log of one TiB has a million marks.
+const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 
 /// A point of the line: `total` bytes in all entries up to and including `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,23 +22,59 @@ pub(crate) struct Point {
     pub(crate) total: u64,
 }
 
+impl Columns<2> for Point {
+    fn to_columns(self) -> [u64; 2] {
+        [self.index, self.total]
+    }
+
+    fn from_columns(columns: [u64; 2]) -> Self {
+        let [index, total] = columns;
+        Point { index, total }
+    }
+}
+
+type Points = DeltaDeque<Point, 2>;
+
+/// Reads the stored marks of a log. Blocks on the device.
+pub(crate) fn read_marks(engine: &dyn Engine, group: GroupId) -> Result<Points, Error> {
+    let mut marks = Points::default();
+    let mut from = keys::meta(RowKind::Size, group, &[]);
+    let to = keys::meta_end(RowKind::Size, group);
+    loop {
+        let rows = engine.scan(Table::Meta, &from, &to, STEP, false)?;
+        let Some((last, _)) = rows.last() else { return Ok(marks) };
+        from = [&last[..], &[0][..]].concat().into();
+        for (key, value) in &rows {
+            marks.push_back(parse_mark(key, value)?);
+        }
+    }
+}
+
+fn parse_mark(key: &Bytes, value: &[u8]) -> Result<Point, Error> {
+    let (_, suffix) = keys::parse_meta(key)?;
+    let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
+    match (number(&suffix), number(value)) {
+        (Some(index), Some(total)) => Ok(Point { index, total }),
+        _ => Err(Error::Corrupt("invalid log size marker".into())),
+    }
+}
+
 /// The sizes of one log. The first point stands before the log's first entry, the last one at its last.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SizeLine {
-    points: VecDeque<Point>,
+    points: Points,
     /// `total` of the newest mark.
     marked: u64,
 }
 
 impl SizeLine {
     /// The line of a log found at a start: its bounds, the stored marks, and the mean size of its newest entries.
-    pub(crate) fn load(first: u64, last: u64, marks: Vec<Point>, mean_bytes: u64) -> Self {
-        let marks: VecDeque<Point> =
-            marks.into_iter().filter(|mark| mark.index >= first && mark.index <= last).collect();
+    pub(crate) fn load(first: u64, last: u64, marks: &Points, mean_bytes: u64) -> Self {
+        let marks: Points = marks.iter().filter(|mark| mark.index >= first && mark.index <= last).collect();
         let before = Point { index: first.saturating_sub(1), total: 0 };
-        let (Some(oldest), Some(newest)) = (marks.front().copied(), marks.back().copied()) else {
+        let (Some(oldest), Some(newest)) = (marks.front(), marks.back()) else {
             let total = ((last + 1 - first) * mean_bytes).min(MARK_BYTES);
-            return SizeLine { points: VecDeque::from([before, Point { index: last, total }]), marked: 0 };
+            return SizeLine { points: Points::from_iter([before, Point { index: last, total }]), marked: 0 };
         };
         let below = ((oldest.index + 1 - first) * mean_bytes).min(MARK_BYTES);
         let above = ((last - newest.index) * mean_bytes).min(MARK_BYTES);
@@ -46,7 +89,7 @@ impl SizeLine {
     /// Adds one entry; returns a mark to be stored when one is due.
     pub(crate) fn append(&mut self, index: u64, bytes: u64) -> Option<Point> {
         let last = match self.points.back() {
-            Some(last) => *last,
+            Some(last) => last,
             None => {
                 let before = Point { index: index.saturating_sub(1), total: self.marked };
                 self.points.push_back(before);
@@ -100,9 +143,7 @@ impl SizeLine {
 
     /// `total` at `index`, interpolated between points, clamped to the line's ends.
     fn at(&self, index: u64) -> u64 {
-        let above = self.points.partition_point(|point| point.index <= index);
-        let right = self.points.get(above);
-        match (above.checked_sub(1).and_then(|left| self.points.get(left)), right) {
+        match self.points.around(|point| point.index <= index) {
             (Some(left), Some(right)) => {
                 let bytes = right.total - left.total;
                 let entries = right.index - left.index;
@@ -118,7 +159,7 @@ impl SizeLine {
 mod tests {
     use super::*;
 
-    fn line(entries: u64, bytes: u64) -> (SizeLine, Vec<Point>) {
+    fn line(entries: u64, bytes: u64) -> (SizeLine, Points) {
         let mut line = SizeLine::default();
         let marks = (1..=entries).filter_map(|index| line.append(index, bytes)).collect();
         (line, marks)
@@ -151,9 +192,9 @@ mod tests {
     fn a_reloaded_line_is_off_by_less_than_a_mark_at_each_end() {
         let (mut exact, marks) = line(1_000, 10_000);
         exact.purge(333);
-        let loaded = SizeLine::load(334, 1_000, marks, 10_000);
+        let loaded = SizeLine::load(334, 1_000, &marks, 10_000);
         assert!(loaded.bytes().abs_diff(exact.bytes()) < 2 * MARK_BYTES);
         assert!(loaded.bytes_upto(700).abs_diff(exact.bytes_upto(700)) < 2 * MARK_BYTES);
-        assert_eq!(SizeLine::load(5, 14, Vec::new(), 100).bytes(), 1_000);
+        assert_eq!(SizeLine::load(5, 14, &Points::default(), 100).bytes(), 1_000);
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::committer::{Change, Done, Queue};
 use crate::engine::{Engine, Op, ScanLimit, Table};
-use crate::size::{MARK_BYTES, Point, SizeLine};
+use crate::size::{MARK_BYTES, Point, SizeLine, read_marks};
 use crate::writer::LogEntry;
 use crate::{Closed, Error, RowKind, Stats, keys};
 
@@ -310,6 +310,7 @@ impl Inner {
             Edit::Purge(upto) => tail.purge(upto),
             Edit::Destroy => tail.truncate_after(None),
         };
+        tail.shrink();
         let after = tail.oldest();
         if before != after {
             before.map(|submission| self.by_age.remove(&(submission, group)));
@@ -333,6 +334,7 @@ impl Inner {
             {
                 self.bytes -= slot.bytes();
             }
+            tail.shrink();
             self.by_age.extend(tail.oldest().map(|submission| (submission, group)));
         }
     }
@@ -348,13 +350,17 @@ impl Tail {
         };
         let (_, last, term) = keys::parse_log(key)?;
         let mean = newest.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() / newest.len();
-        let from = keys::meta(RowKind::Size, group, &[]);
-        let to = keys::meta_end(RowKind::Size, group);
-        let all = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
-        let marks = engine.scan(Table::Meta, &from, &to, all, false)?;
-        let marks = marks.iter().map(|(key, value)| parse_mark(key, value)).collect::<Result<_, _>>()?;
+        let marks = read_marks(engine, group)?;
         let bounds = Some(Bounds { first, last, last_term: Some(term) });
-        Ok(Tail { bounds, size: SizeLine::load(first, last, marks, mean as u64), ..Tail::default() })
+        Ok(Tail { bounds, size: SizeLine::load(first, last, &marks, mean as u64), ..Tail::default() })
+    }
+
+    /// Frees unused slots. Otherwise every log that once filled the cache would keep the slots for a full cache.
+    fn shrink(&mut self) {
+        let needed = self.slots.len().max(4);
+        if self.slots.capacity() > 4 * needed {
+            self.slots.shrink_to(2 * needed);
+        }
     }
 
     /// The submission of the oldest cached entry.
@@ -429,11 +435,26 @@ fn fits(bounds: Option<Bounds>, entries: &[LogEntry]) -> Result<(), String> {
     Ok(())
 }
 
-fn parse_mark(key: &Bytes, value: &[u8]) -> Result<Point, Error> {
-    let (_, suffix) = keys::parse_meta(key)?;
-    let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
-    match (number(&suffix), number(value)) {
-        (Some(index), Some(total)) => Ok(Point { index, total }),
-        _ => Err(Error::Corrupt("invalid log size marker".into())),
+#[cfg(test)]
+mod tests {
+    use model::command::Payload;
+
+    use super::*;
+    use crate::engine::sim::SimDisk;
+
+    #[tokio::test]
+    async fn a_log_frees_its_slots_when_its_entries_are_evicted_or_purged() {
+        let engine: Arc<dyn Engine> = SimDisk::new(1).open();
+        let mut inner = Tails::load(engine.as_ref(), 1 << 20).unwrap().inner.into_inner();
+        inner.flushed = 2;
+        let entry = |index: u64| LogEntry { index, term: 1, payload: Payload::log_start(0, 0) };
+        for (group, submission) in [(GroupId(1), 1), (GroupId(2), 2)] {
+            inner.ensure(group);
+            inner.append(group, (1..=10_000).map(entry).collect(), submission);
+            assert!(inner.groups[&group].slots.len() > 1_000);
+        }
+
+        inner.edit(GroupId(2), Edit::Purge(9_999));
+        assert!(inner.groups.values().all(|tail| tail.slots.capacity() <= 16));
     }
 }

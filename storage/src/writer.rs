@@ -106,6 +106,12 @@ impl Writer {
     /// Each purge deletes from where the previous one ended, and the first purge of a process from index 0. Overlapping
     /// range deletions would cost RocksDB quadratic time in reads, flushes and the next start.
     pub fn purge(&self, group: GroupId, upto: u64, rows: Vec<Row>, done: Done) {
+        self.purge_and_clear(group, upto, &[], rows, done);
+    }
+
+    /// Like [`Self::purge`], and in the same change deletes all the group's rows of the kinds in `cleared` before it
+    /// writes `rows`.
+    pub fn purge_and_clear(&self, group: GroupId, upto: u64, cleared: &[RowKind], rows: Vec<Row>, done: Done) {
         let behind = upto.saturating_add(1);
         let sync = must_sync(&rows);
         let change = |swept: u64| {
@@ -121,6 +127,7 @@ impl Writer {
                 rows_between(RowKind::Checkpoint, checkpoint, upto),
                 rows_between(RowKind::CheckpointChunk, checkpoint, upto),
             ];
+            ops.extend(cleared.iter().map(|kind| delete_rows(*kind, group)));
             ops.extend(rows.into_iter().map(row_op));
             let freed = (Table::Log, keys::log_from(group, 0), keys::log_from(group, behind));
             Change::Ops { ops, sync, reclaim: Some(freed) }
@@ -150,11 +157,7 @@ impl Writer {
         let from = keys::log_from(group, 0);
         let to = keys::log_end(group);
         let mut ops = vec![delete_range(Table::Log, from.clone(), to.clone())];
-        ops.extend(
-            RowKind::OF_GROUP
-                .iter()
-                .map(|kind| delete_range(Table::Meta, keys::meta(*kind, group, &[]), keys::meta_end(*kind, group))),
-        );
+        ops.extend(RowKind::OF_GROUP.iter().map(|kind| delete_rows(*kind, group)));
         ops.push(delete_range(Table::Meta, keys::derived(group, &[]), keys::derived_end(group)));
         let change = Change::Ops { ops, sync: true, reclaim: Some((Table::Log, from, to)) };
         self.edit(group, Edit::Destroy, |_| change, done);
@@ -202,6 +205,10 @@ fn must_sync(rows: &[Row]) -> bool {
 
 fn row_op(row: Row) -> Op {
     Op::row(row.key(), row.value)
+}
+
+fn delete_rows(kind: RowKind, group: GroupId) -> Op {
+    delete_range(Table::Meta, keys::meta(kind, group, &[]), keys::meta_end(kind, group))
 }
 
 fn delete_range(table: Table, from: Bytes, to: Bytes) -> Op {

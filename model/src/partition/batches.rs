@@ -297,7 +297,7 @@ impl PartitionMachine {
     fn index_entry(&mut self, index: u64, entry: &Appending, out: &mut Out) {
         let State { next_offset: base_offset, max_timestamp, .. } = self.state;
         let position = entry.position;
-        let far = |last: &Sparse| last.base_offset < base_offset && position - last.position >= limits::SPARSE_BYTES;
+        let far = |last: Sparse| last.base_offset < base_offset && position - last.position >= limits::SPARSE_BYTES;
         if base_offset != entry.base_offset || !self.sparse.back().is_none_or(far) {
             return;
         }

@@ -93,7 +93,8 @@ impl PartitionMachine {
         let State { next_offset: base_offset, max_timestamp, log_bytes: position, .. } = self.state;
         let point = Sparse { base_offset, index: index + 1, max_timestamp, position };
         // No live record lies between the two points, so the new point replaces the old one.
-        if let Some(same) = self.sparse.pop_back_if(|last| last.base_offset == base_offset) {
+        if let Some(same) = self.sparse.back().filter(|last| last.base_offset == base_offset) {
+            self.sparse.pop_back();
             check!(same.index <= point.index, SparseOrdered, "{same:?} then {point:?}");
             out.writes.push(Write::SparseGone(same.index));
         }
@@ -122,7 +123,7 @@ impl PartitionMachine {
     /// Every row of the machine as it is.
     pub fn rows(&self) -> Vec<Write> {
         let mut rows = vec![Write::State(self.state)];
-        rows.extend(self.sparse.iter().copied().map(Write::Sparse));
+        rows.extend(self.sparse.iter().map(Write::Sparse));
         rows.extend(self.epochs().map(Write::Epoch));
         rows.extend(self.dead.iter().copied().map(Write::Dead));
         rows.extend(self.producers.iter().cloned().map(Write::Producer));

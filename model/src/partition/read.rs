@@ -61,7 +61,7 @@ impl PartitionMachine {
     pub fn has_unread(&self) -> bool {
         let is_passed = |moved: &Moved| moved.to <= self.state.log_start;
         self.moved.rows().next().is_some_and(is_passed)
-            || self.sparse.get(1).is_some_and(|second| second.base_offset <= self.first_in_place())
+            || self.sparse.second().is_some_and(|second| second.base_offset <= self.first_in_place())
             || self.stream.has_passed_runs(self.state.log_start)
             || self.unread_aborted().is_some()
     }
@@ -172,8 +172,8 @@ impl PartitionMachine {
         if offset < self.first_in_place() || offset >= self.state.next_offset {
             return None;
         }
-        let after = self.sparse.partition_point(|point| point.base_offset <= offset);
-        after.checked_sub(1).and_then(|place| self.sparse.get(place)).copied()
+        let (before, _) = self.sparse.around(|point| point.base_offset <= offset);
+        before
     }
 
     /// Where to begin to look for the first record with a timestamp of at least `timestamp`; none if no record can have
@@ -184,8 +184,8 @@ impl PartitionMachine {
             return None;
         }
         let moved = self.moved.rows().find(|row| row.max_timestamp >= timestamp);
-        let after = self.sparse.partition_point(|point| point.max_timestamp < timestamp);
-        let point = self.sparse.get(after.saturating_sub(1)).map_or(0, |point| point.base_offset);
+        let (before, after) = self.sparse.around(|point| point.max_timestamp < timestamp);
+        let point = before.or(after).map_or(0, |point| point.base_offset);
         let first = moved.map_or(point.max(self.moved.clean.end), |row| row.from);
         Some(first.max(self.state.log_start))
     }

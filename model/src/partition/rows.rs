@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::Effect;
 use crate::cursor::{Once, ackset};
+use crate::delta_deque::Columns;
 use crate::producer::Producer;
 use crate::stream;
 use crate::transaction::{Begin, ProducerEpoch};
@@ -209,6 +210,17 @@ pub struct Sparse {
     pub max_timestamp: i64,
     /// Bytes of append entries before this one, counted from the first entry ever.
     pub position: u64,
+}
+
+impl Columns<4> for Sparse {
+    fn to_columns(self) -> [u64; 4] {
+        [self.base_offset.cast_unsigned(), self.index, self.max_timestamp.cast_unsigned(), self.position]
+    }
+
+    fn from_columns(columns: [u64; 4]) -> Self {
+        let [base_offset, index, max_timestamp, position] = columns;
+        Sparse { base_offset: base_offset.cast_signed(), index, max_timestamp: max_timestamp.cast_signed(), position }
+    }
 }
 
 /// A leader epoch (Raft term) and its first offset.

@@ -55,7 +55,7 @@ impl Restore {
     ) -> io::Result<()> {
         owner::claim(writer, reader, self.group, self.replica).await.map_err(io::Error::other)?;
         let mut log = LogStore::open(self.group, writer.clone(), reader.clone())?;
-        let mut machine = StateMachine::open(self.group, self.kind, writer.clone(), reader.clone(), None)?;
+        let mut machine = StateMachine::open(self.group, self.kind, writer.clone(), reader.clone(), None).await?;
         machine.published().set_segment(self.segment);
         let mut run = Vec::new();
         let mut run_bytes = 0;

@@ -76,7 +76,7 @@ async fn marks_of_a_log() {
 async fn the_applied_state() {
     let engine = SimDisk::new(1).open();
     let (writer, reader) = stores(engine.clone());
-    let mut machine = StateMachine::open(GROUP, Kind::Partition, writer.clone(), reader, None).unwrap();
+    let mut machine = StateMachine::open(GROUP, Kind::Partition, writer.clone(), reader, None).await.unwrap();
     let membership = EntryPayload::Membership(members().members.to_raft().unwrap());
     let junk = from_payload(Payload::append(5, vec![Bytes::from_static(b"no batch")])).unwrap();
     let entries = [EntryPayload::Blank, membership, junk];
@@ -88,7 +88,7 @@ async fn the_applied_state() {
     let mut stored = None;
     check("1/applied", |golden| stored = Some(pin_rows(golden, &engine)));
     let (writer, reader) = stored.unwrap();
-    let mut machine = StateMachine::open(GROUP, Kind::Partition, writer, reader, None).unwrap();
+    let mut machine = StateMachine::open(GROUP, Kind::Partition, writer, reader, None).await.unwrap();
     assert_eq!(machine.applied_state().await.unwrap(), applied);
     assert_eq!(applied.0, Some(log_id(7, 2)));
 }
