@@ -133,6 +133,8 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: DOMAIN
               value: flotilla-nodes.$(NAMESPACE).svc.cluster.local
+            - name: FLOTILLA__LIMITS__MEMORY_BYTES
+              valueFrom: { resourceFieldRef: { resource: requests.memory, divisor: "1" } }
             - name: FLOTILLA__CLUSTER__SECRET
               valueFrom: { secretKeyRef: { name: flotilla, key: cluster.secret } }
             - name: FLOTILLA__CLUSTER__SECRET_ACCEPTED

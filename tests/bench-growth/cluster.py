@@ -102,6 +102,8 @@ def started(binary: str, first_port: int, nodes: int, doors: tuple[str, ...] = (
     listeners = ["kafka", "amqp", "admin", "peer", *doors]
     ports = [f"--{name}-port={first_port + 5 * place}" for place, name in enumerate(listeners)]
     command = [binary, "dev", "--ephemeral", "--plain", f"--nodes={nodes}", "--set=limits.partitions_max=20000", *ports]
+    # Larger caches would still be filling during a measurement, which would look like growth.
+    command += ["--set=limits.tail_cache_bytes=64MiB", "--set=storage.block_cache_bytes=32MiB", "--set=runtime.workers=2"]
     command += [f"--set={setting}" for setting in settings]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
         try:

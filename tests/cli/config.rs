@@ -70,6 +70,19 @@ fn the_effective_configuration_names_its_sources() {
 }
 
 #[test]
+fn the_server_fits_its_defaults_to_its_share_of_the_machine() {
+    let cache = |flags: &[&str]| {
+        let mut server = Command::new(harness::binary());
+        server.args(["server", "--print-config", "--nodes-on-machine=1000000"]).args(flags);
+        let text = String::from_utf8(server.output().expect("flotilla runs").stdout).expect("UTF-8");
+        let line = text.lines().find_map(|line| line.strip_prefix("limits.tail_cache_bytes = ")).expect("printed");
+        line.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(cache(&[]), "\"16 MiB\" # default (automatic)");
+    assert_eq!(cache(&["--set=limits.memory_bytes=32GiB"]), "\"1 GiB\" # default (automatic)");
+}
+
+#[test]
 fn the_files_of_a_cluster_are_compared_also_when_windows_saved_one() {
     let files = [1, 2, 3, 4].map(|id| format!("{}/deploy/config/node{id}.toml", harness::repository().display()));
     let all = ok(&["check", "config", &files[0], &files[1], &files[2], &files[3]], "");

@@ -51,6 +51,9 @@ class Pod:
                     value = fields[path]
                 case {"secretKeyRef": {"key": key}}:
                     value = SECRET[key]
+                case {"resourceFieldRef": {"resource": resource}}:
+                    kind, name = resource.split(".")
+                    value = str(int(self.container["resources"][kind][name].removesuffix("Gi")) << 30)
                 case _:
                     value = self.expand(variable["value"])
             self.env[variable["name"]] = value
@@ -238,7 +241,20 @@ def archive() -> None:
         assert refusal.returncode != 0 and words in refusal.stderr and "hunter2" not in refusal.stderr, (mistake, refusal.stderr)
 
 
+def memory() -> None:
+    for values, expected in {
+        "resources.limits.cpu=2": "1 GiB",
+        "resources.limits.memory=4Gi": "4 GiB",
+        "resources.limits.memory=4Gi,settings.limits.memory_bytes=3GiB": "3 GiB",
+        "resources=null": "",
+        "image.tag=0.3.0": "",
+    }.items():
+        pod = Pod(0, rendered("--set", values)["StatefulSet/flotilla"])
+        assert settings(pod.command, pod.env)["limits.memory_bytes"] == expected, values
+
+
 def chart() -> None:
+    memory()
     notes_and_racks()
     external()
     archive()

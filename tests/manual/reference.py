@@ -86,9 +86,10 @@ def commands(all_helps: dict[str, str]) -> str:
 
 def settings() -> str:
     printed = run(BINARY, "server", "--print-config", env={})
-    rows = re.findall(r"^# (.*)\n(\S+) = (.*?) +# default$", printed, re.M)
+    rows = re.findall(r"^# (.*)\n(\S+) = (.*?) +# default( \(automatic\))?$", printed, re.M)
     assert 2 * len(rows) == len(printed.splitlines()), printed
-    return table(["Setting", "Default", "Description"], [(f"`{key}`", f"`{value}`", text) for text, key, value in rows])
+    cells = [(f"`{key}`", "Automatic" if automatic else f"`{value}`", text) for text, key, value, automatic in rows]
+    return table(["Setting", "Default", "Description"], cells)
 
 
 def metrics() -> str:

@@ -13,7 +13,8 @@ const CONNECTION_KIB: usize = 18;
 /// FLOTILLA_LONG=1: 10,000 connections.
 #[test]
 fn half_open_handshakes_take_bounded_memory_and_are_closed_while_probes_answer() {
-    let site = nats::site(&[]);
+    // Each worker keeps freed memory of its own, so the bound assumes a fixed number of workers.
+    let site = nats::site(&["runtime.workers=2"]);
     let node = site.node();
     site.init_tls();
     site.add_user("ann", "admin");

@@ -95,6 +95,7 @@ storage:
   # Empty: the default class.
   className: ""
 
+# A node sizes its caches and buffers for the memory limit, or for the memory request if there is no limit.
 resources:
   requests: { cpu: 500m, memory: 1Gi }
 

@@ -3,18 +3,20 @@
 
 mod shutdown;
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
 use node_core::config::keys::PREFIX;
-use node_core::config::load::{Loaded, Sources, load};
+use node_core::config::load::{Loaded, MEMORY_BYTES_MIN, Sources, load};
+use node_core::config::resources::Machine;
 use node_core::config::settings::Settings;
-use node_core::config::units::Raw;
+use node_core::config::units::{Raw, rounded_bytes};
 use node_core::config::{ArchiveConfig, Config, Extras, Limits, Storage};
 use node_core::seams::files::Files;
-use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Rocks, Seams, Stop};
+use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
 use node_core::{Doors, Error, Node, telemetry};
 
 use self::shutdown::Watchdog;
@@ -58,6 +60,9 @@ pub struct Options {
     /// Stop when the parent process closes standard input
     #[arg(long, hide = true)]
     parent_pipe: bool,
+    /// Number of nodes that share this machine's cores and memory
+    #[arg(long, hide = true)]
+    nodes_on_machine: Option<NonZeroU32>,
 }
 
 #[derive(Debug, Default, Args)]
@@ -122,39 +127,32 @@ pub(crate) fn variables() -> anyhow::Result<Vec<(String, String)>> {
 
 /// Loads the configuration, then runs the node until it is stopped.
 pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
-    let loaded: Loaded = load(&options.sources()?)?;
+    let mut loaded = load(&options.sources()?)?;
+    let detected = machine::detect();
+    let assumed = loaded.fit_to(detected.divided_among(options.nodes_on_machine.unwrap_or(NonZeroU32::MIN)));
     if options.print_config {
         output::write(loaded.print().as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
-    let warnings = loaded.warnings();
-    let mut settings = loaded.settings;
-    settings.read_secret_files()?;
-    let Settings {
-        mut node,
-        security,
-        redis,
-        nats,
-        kafka_extra,
-        archive,
-        on_failure,
-        log_format,
-        log_level,
-        workers,
-        ..
-    } = settings;
-    telemetry::start(log_format, &log_level);
-    for warning in warnings {
+
+    loaded.settings.read_secret_files()?;
+    telemetry::start(loaded.settings.log_format, &loaded.settings.log_level);
+    for warning in loaded.warnings() {
         tracing::warn!("{warning}");
     }
-    leave_files_to_the_store(&mut node.limits);
+    log_fit(&loaded, assumed, detected);
+
+    let extras = loaded.settings.extras();
+    let Settings { mut node, workers, resources, .. } = loaded.settings;
+    let files = Files::raise();
+    leave_files_to_the_store(files, &mut node.limits);
+    let open_tables_max = files.for_tables_beside(node.limits.connections_max as u64);
+    let engine = RocksAndS3(TunedRocks { tuning: resources.engine, open_tables_max });
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
     let data = node.data.clone();
     let (watchdog, stop) = Watchdog::start(options.parent_pipe)?;
-    let result = runtime.block_on(async {
-        let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive, on_failure };
-        Box::pin(serve(node, extras, doors, &stop, &watchdog)).await
-    });
+    let result = runtime.block_on(Box::pin(serve(node, extras, engine, doors, &stop, &watchdog)));
     runtime.shutdown_background();
     // After these errors the store was never opened here: another process holds its lock.
     let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
@@ -168,12 +166,34 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Logs the settings that were chosen for the `assumed` machine, and warns if the memory may not suffice.
+fn log_fit(loaded: &Loaded, assumed: Machine, detected: Machine) {
+    let memory = assumed.memory.map_or_else(|| "unknown".to_owned(), |memory| rounded_bytes(memory.bytes));
+    let has_memory_limit = assumed.memory.is_some_and(|memory| memory.is_limit);
+    tracing::info!(cores = assumed.cores, %memory, has_memory_limit, "resource settings: {}", loaded.describe_fit());
+
+    let Some(assumed) = assumed.memory else { return };
+    if assumed.bytes < MEMORY_BYTES_MIN {
+        tracing::warn!(
+            "the node has {memory} of memory, but can need {} under load: give it more memory",
+            rounded_bytes(MEMORY_BYTES_MIN)
+        );
+    }
+    // The kernel rounds a cgroup's limit down to whole pages, so the comparison ignores less than 1 MiB.
+    if let Some(available) = detected.memory.filter(|available| available.bytes >> 20 < assumed.bytes >> 20) {
+        tracing::warn!(
+            "limits.memory_bytes is {memory}, but the machine or container has only {}: lower the setting",
+            rounded_bytes(available.bytes)
+        );
+    }
+}
+
 /// RocksDB, and an archive that may be in S3.
-struct RocksAndS3;
+struct RocksAndS3(TunedRocks);
 
 impl EngineFactory for RocksAndS3 {
     fn open(&self, data: &Path, options: &Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
-        Rocks.open(data, options)
+        self.0.open(data, options)
     }
 
     fn open_archive(&self, archive: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
@@ -181,9 +201,16 @@ impl EngineFactory for RocksAndS3 {
     }
 }
 
-async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop, watchdog: &Watchdog) -> Result<(), Error> {
+async fn serve(
+    config: Config,
+    extras: Extras,
+    engine: RocksAndS3,
+    doors: Doors,
+    stop: &Stop,
+    watchdog: &Watchdog,
+) -> Result<(), Error> {
     let data = config.data.clone();
-    let seams = Seams { engine: Arc::new(RocksAndS3), ..Seams::real() };
+    let seams = Seams { engine: Arc::new(engine), ..Seams::real() };
     let node = Node::start(config, extras, seams, doors).await?;
     watchdog.observe(node.storage_stats());
     // The node holds the folder's lock, so the file is no other process's.
@@ -194,8 +221,7 @@ async fn serve(config: Config, extras: Extras, doors: Doors, stop: &Stop, watchd
 }
 
 /// Lowers the connection limit so that the store keeps enough file descriptors.
-fn leave_files_to_the_store(limits: &mut Limits) {
-    let files = Files::raise();
+fn leave_files_to_the_store(files: Files, limits: &mut Limits) {
     let for_clients = usize::try_from(files.for_clients()).unwrap_or(usize::MAX);
     if for_clients < limits.connections_max {
         tracing::warn!(

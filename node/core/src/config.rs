@@ -9,6 +9,7 @@ pub mod keys;
 pub mod load;
 pub mod log_filter;
 pub mod log_targets;
+pub mod resources;
 mod secret;
 mod security;
 pub mod settings;
@@ -93,6 +94,7 @@ pub struct Extras {
     pub kafka_extra: Vec<ExtraListener>,
     pub archive: ArchiveConfig,
     pub on_failure: OnFailure,
+    pub buffers: resources::BufferScale,
 }
 
 impl Extras {

@@ -3,6 +3,7 @@
 //! Invariant: outside this file the node reads no wall clock, opens no socket and starts no thread.
 pub mod files;
 pub mod formats;
+pub mod machine;
 mod meter;
 mod objects;
 pub mod process;
@@ -472,7 +473,7 @@ const FOLDER: &str = "db";
 #[cfg(feature = "store")]
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Opens RocksDB.
+/// Opens RocksDB with the default tuning.
 #[cfg(feature = "store")]
 pub struct Rocks;
 
@@ -486,6 +487,28 @@ impl Rocks {
 
 #[cfg(feature = "store")]
 impl EngineFactory for Rocks {
+    fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
+        TunedRocks::new(config::resources::EngineTuning::default()).open(data, options)
+    }
+}
+
+/// Opens RocksDB with the given tuning.
+#[cfg(feature = "store")]
+pub struct TunedRocks {
+    pub tuning: config::resources::EngineTuning,
+    pub open_tables_max: u64,
+}
+
+#[cfg(feature = "store")]
+impl TunedRocks {
+    /// Keeps few tables open, because the rest of the process may need the other file descriptors.
+    pub fn new(tuning: config::resources::EngineTuning) -> Self {
+        Self { tuning, open_tables_max: files::Files::allowed().for_tables() }
+    }
+}
+
+#[cfg(feature = "store")]
+impl EngineFactory for TunedRocks {
     fn open(&self, data: &Path, options: &config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
         use std::os::unix::fs::PermissionsExt;
         use storage::engine::rocks::{RocksEngine, RocksOptions};
@@ -502,8 +525,11 @@ impl EngineFactory for Rocks {
                 wal_bytes_max,
                 block_cache_bytes: options.block_cache_bytes,
                 scarce_bytes: options.disk_free_bytes_min.saturating_mul(2),
-                open_tables_max: i32::try_from(files::Files::allowed().for_tables())
-                    .unwrap_or(defaults.open_tables_max),
+                open_tables_max: i32::try_from(self.open_tables_max).unwrap_or(defaults.open_tables_max),
+                read_threads: self.tuning.read_threads as usize,
+                background_jobs: i32::try_from(self.tuning.background_jobs).unwrap_or(defaults.background_jobs),
+                flush_bytes_per_second: i64::try_from(self.tuning.flush_bytes_per_second).unwrap_or(0),
+                size_divisor: u64::from(self.tuning.size_divisor),
                 ..defaults
             },
         )?;

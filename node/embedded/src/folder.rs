@@ -8,7 +8,7 @@ use std::sync::Arc;
 use node_core::config::load::{Loaded, Source, Sources, load};
 use node_core::config::settings::Settings;
 use node_core::rooms::Rooms;
-use node_core::seams::{Rocks, Seams};
+use node_core::seams::{Rocks, Seams, TunedRocks};
 use wire::amqp::ShortStr;
 
 use crate::dialer::Dialer;
@@ -20,14 +20,15 @@ use crate::pipe::{self, HostNet};
 /// The addresses of listeners without a socket. They differ, so that the network knows where the pipes go.
 const NOWHERE: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 const PIPES_ONLY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 2), 0));
-/// The default size of each cache and memtable; a server's are four to eight times as large.
+/// The default size of each cache and memtable, regardless of the machine.
 const CACHE_BYTES: usize = 8 << 20;
 
 pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
     let settings = settings(folder, text)?;
     let listeners = &settings.node.listeners;
     let (net, pipes) = HostNet::new(listeners.amqp.bind.unwrap_or(PIPES_ONLY), listeners.peer.bind != NOWHERE);
-    let seams = Seams { net: Arc::new(net), ..Seams::real() };
+    let engine = Arc::new(TunedRocks::new(settings.resources.engine));
+    let seams = Seams { net: Arc::new(net), engine, ..Seams::real() };
     let plan = Plan { settings, seams, check: refuse_member_without_listeners, wait_closed, cluster_settings: &[] };
     let (host, started) = Host::start(plan).await?;
 

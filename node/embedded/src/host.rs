@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use node_core::config::Extras;
 use node_core::config::settings::Settings;
 use node_core::rooms::Rooms;
 use node_core::seams::Seams;
@@ -97,9 +96,8 @@ impl Drop for Host {
 
 /// The node's thread.
 fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>) -> Result<()> {
-    let Settings { node: config, security, redis, nats, kafka_extra, archive, on_failure, workers, .. } =
-        plan.settings.clone();
-    let extras = Extras { security, redis, nats, kafka_extra: kafka_extra.listeners(), archive, on_failure };
+    let Settings { node: config, workers, .. } = plan.settings.clone();
+    let extras = plan.settings.extras();
     let data = config.data.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(workers as usize).thread_name("flotilla").enable_all();

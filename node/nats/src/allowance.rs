@@ -27,7 +27,7 @@ pub struct Held {
 impl<'a> Allowance<'a> {
     pub fn new(client: &'a Client) -> Self {
         let budget = &client.shared.budget;
-        Self { client, own: budget.connection(), spare: budget.connection() }
+        Self { client, own: budget.unscaled_connection(), spare: budget.unscaled_connection() }
     }
 
     pub async fn take(&self, bytes: usize) -> Held {

@@ -87,6 +87,17 @@
 {{- toJson $settings }}
 {{- end }}
 
+{{- /* The resource that sets limits.memory_bytes. Empty for an image before 0.4.0, which rejects that setting. */}}
+{{- define "flotilla.memoryResource" -}}
+{{- $resources := .Values.resources | default dict }}
+{{- if regexMatch "^v?0[.][0-3]([.-]|$)" (toString .Values.image.tag) }}
+{{- else if ($resources.limits | default dict).memory }}
+{{- "limits.memory" }}
+{{- else if ($resources.requests | default dict).memory }}
+{{- "requests.memory" }}
+{{- end }}
+{{- end }}
+
 {{- /* The size and class of new volumes, as JSON. Kubernetes refuses to change those of an installed StatefulSet. */}}
 {{- define "flotilla.storage" -}}
 {{- with (include "flotilla.installed" . | fromJson).volumeClaimTemplates }}

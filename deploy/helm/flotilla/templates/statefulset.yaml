@@ -118,6 +118,10 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: DOMAIN
               value: {{ .Release.Name }}-nodes.$(NAMESPACE).svc.{{ .Values.clusterDomain }}
+            {{- with include "flotilla.memoryResource" . }}
+            - name: FLOTILLA__LIMITS__MEMORY_BYTES
+              valueFrom: { resourceFieldRef: { resource: {{ . }}, divisor: "1" } }
+            {{- end }}
             {{- with .Values.rackLabel }}
             - name: FLOTILLA__RACK
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['{{ . }}']" } }

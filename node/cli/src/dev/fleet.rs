@@ -349,6 +349,7 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
         ("--amqp", amqp.clone()),
         ("--seeds", seeds),
         ("--bootstrap-expect", expected.to_string()),
+        ("--nodes-on-machine", options.nodes().max(number).to_string()),
     ];
     let mut arguments = vec!["server".to_owned(), "--parent-pipe".to_owned()];
     arguments.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));

@@ -1,5 +1,5 @@
 //! The one table of settings: name, help, how to set and show it. File, environment, flags, `--print-config` and "did
-//! you mean" read it. Invariant: every field of `Settings` has exactly one row.
+//! you mean" read it. Invariant: every field of `Settings` that can be set has exactly one row.
 
 use super::settings::Settings;
 use super::units::{ByteSize, Raw, Setting};
@@ -18,6 +18,9 @@ pub struct Key {
 
 /// What the name of every environment variable of a setting starts with: `FLOTILLA__LISTENERS__KAFKA`.
 pub const PREFIX: &str = "FLOTILLA__";
+
+/// Settings for tests. They are never suggested, and are printed only if they are set.
+pub(super) const HIDDEN: [&str; 1] = ["storage.size_divisor"];
 
 macro_rules! keys {
     ($($name:literal $field:ident $(. $more:ident)* $(as $unit:ident)? : $help:literal;)+) => {
@@ -127,6 +130,9 @@ keys! {
     "nats.public_monitoring" security.has_public_nats_monitoring:
         "Serve /varz and /jsz without TLS or authentication, even if the cluster requires them. Intended for KEDA.";
     "auto_create.enabled" node.auto_create.enabled: "Create a missing topic automatically when a client requests it.";
+    "limits.memory_bytes" resources.memory:
+        "Memory from which the node derives the default sizes of its caches and buffers. It is not a hard limit. If \
+         empty or 0, the machine's RAM or the container's memory limit is used, whichever is lower.";
     "limits.connections_max" node.limits.connections_max:
         "Maximum number of concurrent client connections across all protocols. The effective limit is lower if the \
          process may not open enough files.";
@@ -158,12 +164,19 @@ keys! {
         "Size of one RocksDB memtable under heavy write load. There can be up to four memtables. Each node uses a \
          random 75 to 100% of this size, so that nodes flush at different times.";
     "storage.block_cache_bytes" node.storage.block_cache_bytes as ByteSize: "Memory for the RocksDB block cache.";
+    "storage.read_threads" resources.engine.read_threads: "Number of threads that read from the disk.";
+    "storage.background_jobs" resources.engine.background_jobs:
+        "Maximum number of concurrent RocksDB flushes and compactions.";
+    "storage.flush_bytes_per_second" resources.engine.flush_bytes_per_second as ByteSize:
+        "Maximum rate at which RocksDB flushes and compactions write. 0 means no limit.";
+    "storage.size_divisor" resources.engine.size_divisor:
+        "Divides the sizes of storage files and memtables. Intended for tests.";
     "storage.disk_free_bytes_min" node.storage.disk_free_bytes_min as ByteSize:
         "The node rejects writes when free disk space falls below this value.";
     "storage.compaction_bytes_per_second" node.storage.compaction_bytes_per_second as ByteSize:
         "Maximum rate at which log compaction reads and writes. 0 means no limit.";
     "storage.compaction_memory" node.storage.compaction_memory as ByteSize:
-        "Memory for the keys of one compaction pass. The default is enough for about 700,000 keys.";
+        "Memory for the keys of one compaction pass. 32 MiB is enough for about 700,000 keys.";
     "storage.old_reads_pause" node.storage.old_reads_pause:
         "Throttles consumers of old records while producers are writing. After each read from disk, the consumer \
          pauses for up to this multiple of the read's duration, and at most 10 ms. 0 disables the pauses.";
@@ -211,7 +224,7 @@ pub fn find(name: &str) -> Option<&'static Key> {
 /// The key a person most likely meant, if one is near enough.
 pub fn nearest(name: &str) -> Option<&'static str> {
     let last = |text: &str| text.rsplit('.').next().unwrap_or_default().to_owned();
-    let best = KEYS.iter().map(|key| {
+    let best = KEYS.iter().filter(|key| !HIDDEN.contains(&key.name)).map(|key| {
         let whole = strsim::levenshtein(name, key.name);
         let moved = if last(name) == last(key.name) { 1 } else { usize::MAX };
         (whole.min(moved), key.name)

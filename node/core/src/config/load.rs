@@ -3,6 +3,9 @@
 //! environment itself: the caller hands it in.
 
 mod check;
+mod fit;
+
+pub use fit::MEMORY_BYTES_MIN;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -139,13 +142,17 @@ impl Loaded {
             KEYS.iter().map(|key| key.name.len() + (key.show)(&self.settings).len() + 3).max().unwrap_or(0).min(64);
         let line = |key: &keys::Key| {
             let setting = format!("{} = {}", key.name, (key.show)(&self.settings));
-            format!("# {}\n{setting:<width$}  # {}\n", key.help, self.source(key.name))
+            let source = self.source(key.name);
+            let note =
+                if source == Source::Default && fit::AUTOMATIC.contains(&key.name) { " (automatic)" } else { "" };
+            format!("# {}\n{setting:<width$}  # {source}{note}\n", key.help)
         };
-        KEYS.iter().map(line).collect()
+        let shown = KEYS.iter().filter(|key| !keys::HIDDEN.contains(&key.name) || self.origin.contains_key(key.name));
+        shown.map(line).collect()
     }
 }
 
-/// Loads, in order of precedence, and checks.
+/// Loads, in order of precedence, and checks. The result does not depend on the machine: see [`Loaded::fit_to`].
 pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
     let loaded = Loaded { settings: Settings::default(), origin: BTreeMap::new(), empty_file: None };
     let mut loader = Loader { loaded, problems: Vec::new() };
@@ -160,7 +167,10 @@ pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
     for assignment in &sources.assignments {
         loader.assignment(assignment);
     }
-    let Loader { loaded, mut problems } = loader;
+    let Loader { mut loaded, mut problems } = loader;
+    if let Some(memory) = loaded.configured_memory() {
+        loaded.fit_buffers(memory);
+    }
     problems.extend(check::check(&loaded));
     if problems.is_empty() { Ok(loaded) } else { Err(Problems(problems)) }
 }

@@ -5,10 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use super::kafka_extra::KafkaExtra;
+use super::resources::Resources;
 use super::text;
 use super::units::LogFormat;
 use super::{
-    Amqp, ArchiveConfig, AutoCreate, Config, Limits, Listener, Listeners, Nats, OnFailure, Raft, Redis, Secret,
+    Amqp, ArchiveConfig, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, OnFailure, Raft, Redis, Secret,
     Security, Storage,
 };
 
@@ -31,6 +32,7 @@ pub struct Settings {
     pub log_level: String,
     /// Worker threads of the async runtime.
     pub workers: u32,
+    pub resources: Resources,
 }
 
 impl Default for Settings {
@@ -68,6 +70,7 @@ impl Default for Settings {
             log_format: LogFormat::Human,
             log_level: "info,openraft=error".to_owned(),
             workers: 2,
+            resources: Resources::default(),
         }
     }
 }
@@ -82,6 +85,19 @@ pub struct SecretFileError {
 }
 
 impl Settings {
+    /// The settings that a node needs in addition to its `Config`.
+    pub fn extras(&self) -> Extras {
+        Extras {
+            security: self.security.clone(),
+            redis: self.redis.clone(),
+            nats: self.nats.clone(),
+            kafka_extra: self.kafka_extra.listeners(),
+            archive: self.archive.clone(),
+            on_failure: self.on_failure,
+            buffers: self.resources.buffers,
+        }
+    }
+
     /// Fills in the secrets that stand in files. Loading does not, since a configuration may be checked on any machine.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::base::{SharedBytes, SharedPool};
+use crate::config::resources::Percent;
 
 /// Frames up to this size draw on their own share: metadata, heartbeats, small produces.
 const SMALL_BYTES: usize = 64 << 10;
@@ -29,7 +30,10 @@ pub struct Budget {
     fetch: Share,
     /// A single permit for fetching an oversized batch, or for finishing a request whose length is not known ahead.
     whole: Share,
-    bytes: usize,
+    /// The part of `small` and `large` that connections may fill by reading ahead.
+    read_ahead: Percent,
+    /// The memory for all clients that hold a `FairShare`.
+    behind_bytes: usize,
     /// The number of clients that hold a `FairShare`.
     behind: Arc<AtomicUsize>,
     pushes: Arc<SharedPool>,
@@ -52,9 +56,25 @@ struct Share {
 impl Budget {
     /// `bytes` are divided: one quarter for small requests, one for responses of Fetch, half for large requests.
     pub fn new(bytes: usize) -> Self {
+        Self::scaled(bytes, Percent::default())
+    }
+
+    /// A budget that admits the same requests as [`Self::new`], but buffers less for fast senders and slow subscribers.
+    pub(crate) fn scaled(bytes: usize, scale: Percent) -> Self {
         let [small, large, fetch, whole] = [bytes / 4, bytes / 2, bytes / 4, UNIT_BYTES].map(Share::new);
-        let pushes = Arc::new(SharedPool::new(bytes));
-        Self { small, large, fetch, whole, bytes, behind: Arc::default(), pushes, fairness: Arc::default() }
+        let behind_bytes = scale.of(bytes);
+        let pushes = Arc::new(SharedPool::new(behind_bytes));
+        Self {
+            small,
+            large,
+            fetch,
+            whole,
+            read_ahead: scale,
+            behind_bytes,
+            behind: Arc::default(),
+            pushes,
+            fairness: Arc::default(),
+        }
     }
 
     /// Makes connections with bulk give way when `fairness` says so.
@@ -85,7 +105,21 @@ impl Budget {
 
     /// The allowance of one connection, whose requests are answered in order.
     pub fn connection(&self) -> ConnectionBudget {
-        let own = |share: &Share| Own { share: share.clone(), held: Arc::default(), turn: AtomicUsize::new(0) };
+        self.connection_with(self.read_ahead)
+    }
+
+    /// Like [`Self::connection`], for a protocol that can reject writes when the allowance is full.
+    pub fn unscaled_connection(&self) -> ConnectionBudget {
+        self.connection_with(Percent::default())
+    }
+
+    fn connection_with(&self, read_ahead: Percent) -> ConnectionBudget {
+        let own = |share: &Share| Own {
+            share: share.clone(),
+            reserved: share.units - read_ahead.of(share.units),
+            held: Arc::default(),
+            turn: AtomicUsize::new(0),
+        };
         ConnectionBudget { small: own(&self.small), large: own(&self.large), fairness: self.fairness.clone() }
     }
 
@@ -132,6 +166,8 @@ pub struct RequestPermit {
 
 struct Own {
     share: Share,
+    /// The units of the share that do not count as free for reading ahead.
+    reserved: usize,
     held: Arc<Holder>,
     /// The units of this turn that were in flight when the last frame was taken.
     turn: AtomicUsize,
@@ -147,7 +183,7 @@ impl ConnectionBudget {
     /// Waits for budget for a frame. A connection that holds more than its part first waits for its own responses. One
     /// frame is always allowed. Only one caller may wait at a time.
     pub async fn frame(&self, bytes: usize) -> RequestPermit {
-        let own @ Own { share, held, turn } = self.own(bytes);
+        let own @ Own { share, reserved, held, turn } = self.own(bytes);
         if turn.load(Relaxed) + units(bytes) > units(TURN_BYTES) {
             if self.fairness.rest_until().is_some() {
                 let _goes_on_anyway = timeout(TURN_WAIT_MAX, self.give_way(own)).await;
@@ -155,7 +191,7 @@ impl ConnectionBudget {
             turn.store(0, Relaxed);
         }
 
-        while held.units.load(Relaxed) > share.permits.available_permits() / PARTS {
+        while held.units.load(Relaxed) > share.permits.available_permits().saturating_sub(*reserved) / PARTS {
             held.released.notified().await;
         }
         self.frame_beyond_part(bytes).await
@@ -163,7 +199,7 @@ impl ConnectionBudget {
 
     /// Waits for budget for a frame of a connection that must read on before it can give anything back.
     pub async fn frame_beyond_part(&self, bytes: usize) -> RequestPermit {
-        let Own { share, held, turn } = self.own(bytes);
+        let Own { share, held, turn, .. } = self.own(bytes);
         let taken = share.take(bytes).await;
         let before = held.units.fetch_add(taken.0.num_permits(), Relaxed);
         turn.store(turn.load(Relaxed).min(before) + taken.0.num_permits(), Relaxed);
@@ -196,7 +232,7 @@ impl Drop for RequestPermit {
 
 impl FairShare {
     pub(super) fn bytes(&self) -> usize {
-        self.0.bytes / self.0.behind.load(Relaxed)
+        self.0.behind_bytes / self.0.behind.load(Relaxed)
     }
 }
 
@@ -269,6 +305,21 @@ mod tests {
         drop(held);
         let _second = second.await;
         assert_eq!(free(&budget.large), 1 << 20);
+    }
+
+    #[tokio::test]
+    async fn a_scaled_budget_reads_ahead_less_and_admits_the_same_requests() {
+        let budget = Budget::scaled(64 << 20, Percent(25));
+        let flood = |connection: ConnectionBudget| -> Vec<RequestPermit> {
+            std::iter::from_fn(|| at_once(&connection, 128 << 10)).collect()
+        };
+        assert_eq!(flood(budget.unscaled_connection()).len(), flood(Budget::new(64 << 20).connection()).len());
+
+        let floods: Vec<_> = (0..32).map(|_| flood(budget.connection())).collect();
+        assert!(floods.iter().all(|permits| !permits.is_empty()));
+        assert!(free(&budget.large) >= 20 << 20);
+        assert!(at_once(&budget.connection(), 16 << 20).is_some());
+        assert_eq!(budget.fair_share().bytes(), 16 << 20);
     }
 
     #[tokio::test]

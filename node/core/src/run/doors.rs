@@ -149,7 +149,8 @@ impl Doors {
             ("amqp listener", self.amqp, listeners.amqp),
         ] {
             let (Some(door), Some(listener)) = (door, listener) else { continue };
-            let budget = Budget::new(rooms.config().limits.request_memory_bytes).fair_by(rooms.fairness.clone());
+            let bytes = rooms.config().limits.request_memory_bytes;
+            let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(rooms.fairness.clone());
             let context =
                 DoorContext { rooms: rooms.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
             serving.spawn(rooms.tasks.endless(name, door(context)));

@@ -95,11 +95,12 @@ pub(super) fn build_rooms(
     let closed = writer.closed();
     let node = NodeId(config.node_id);
     let clock = Arc::new(SharedClock::new(seams.clock.clone()));
+    let leader_queue_bytes = extras.buffers.disk_queue.of(config.limits.append_bytes);
     let options = raft::Options {
         quiesce_after: Some(config.raft.quiesce_after).filter(|after| !after.is_zero()),
         catch_up_bytes_per_second: config.raft.catch_up_bytes_per_second,
         led_at_shutdown,
-        disk_queue_bytes_max: config.limits.append_bytes.saturating_add(config.limits.peer_append_bytes),
+        disk_queue_bytes_max: leader_queue_bytes.saturating_add(config.limits.peer_append_bytes),
         ..raft::Options::default()
     };
     let fairness = options.fairness.clone();

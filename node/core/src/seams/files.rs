@@ -8,7 +8,9 @@ const HTTP_MIN: u64 = 8;
 /// Connections from other nodes at a time: the lanes and bootstrap requests of every node of a large cluster.
 const NODES_MAX: u64 = 1_024;
 /// Tables that the store keeps open. More cost memory; fewer are opened again and again.
-const TABLES_MAX: u64 = 512;
+const TABLES_MAX: u64 = 8_192;
+/// Up to this many tables take precedence over clients.
+const TABLES_RESERVED_MAX: u64 = 512;
 const TABLES_MIN: u64 = 64;
 /// Reserved for the store's other files, outgoing connections, connections being refused, and the process itself.
 const OTHERS: u64 = 192;
@@ -38,9 +40,15 @@ impl Files {
         self.0
     }
 
-    /// Tables that the store keeps open.
+    /// Tables that the store can keep open regardless of the number of clients.
     pub fn for_tables(self) -> u64 {
-        (self.0 / 4).clamp(TABLES_MIN, TABLES_MAX)
+        (self.0 / 4).clamp(TABLES_MIN, TABLES_RESERVED_MAX)
+    }
+
+    /// Like [`Self::for_tables`], plus half of the files that `connections_max` clients leave unused.
+    pub fn for_tables_beside(self, connections_max: u64) -> u64 {
+        let unused = self.for_clients().saturating_sub(connections_max);
+        (self.for_tables() + unused / 2).min(TABLES_MAX)
     }
 
     /// Connections from other nodes.
@@ -63,6 +71,18 @@ impl Files {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn additional_tables_take_no_connections_from_clients() {
+        for (limit, clients, tables) in
+            [(1_024, 384, 256), (4_096, 2_752, 512), (16_384, 14_528, 2_776), (65_536, 63_680, 8_192)]
+        {
+            let files = Files(limit);
+            assert_eq!(files.for_clients(), clients);
+            assert_eq!(files.for_tables_beside(10_000), tables);
+            assert_eq!(files.for_tables_beside(clients), files.for_tables());
+        }
+    }
 
     #[test]
     fn clients_get_what_the_store_and_the_nodes_leave() {

@@ -21,6 +21,7 @@ pub fn check(loaded: &Loaded) -> Vec<Problem> {
     findings.listeners();
     findings.extra_listeners();
     findings.sizes();
+    findings.engine();
     findings.timings();
     for (key, text) in loaded.settings.archive.problems() {
         findings.expect(false, key, || text.to_owned());
@@ -206,6 +207,21 @@ impl Findings<'_> {
                 format!("must be between {} and {}", ByteSize(low_kib << 10), ByteSize(high_kib << 10))
             });
         }
+    }
+
+    fn engine(&mut self) {
+        let engine = self.loaded.settings.resources.engine;
+        for (key, value, low, high) in [
+            ("storage.read_threads", engine.read_threads, 1, 256),
+            ("storage.background_jobs", engine.background_jobs, 2, 64),
+            ("storage.size_divisor", engine.size_divisor, 1, 1_024),
+        ] {
+            self.expect((low..=high).contains(&value), key, || format!("must be between {low} and {high}"));
+        }
+        let rate = engine.flush_bytes_per_second;
+        self.expect(rate == 0 || rate >= 1 << 20, "storage.flush_bytes_per_second", || {
+            "must be 1 MiB or more, or 0 for no limit".to_owned()
+        });
     }
 
     fn timings(&mut self) {

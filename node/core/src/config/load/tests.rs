@@ -118,6 +118,15 @@ fn a_wrong_extra_kafka_listener_is_refused_in_words() {
 }
 
 #[test]
+fn the_size_divisor_is_checked_and_is_printed_only_if_it_is_set() {
+    assert!(!load(&Sources::default()).expect("valid").print().contains("size_divisor"));
+    let line = "storage.size_divisor = 256";
+    assert!(load(&with_file(line)).expect("valid").print().contains(line));
+    let problems = load(&with_file("storage.size_divisor = 0")).expect_err("must be refused").to_string();
+    assert!(problems.contains("must be between 1 and 1024"), "{problems}");
+}
+
+#[test]
 fn broken_toml_is_named_by_line() {
     let problems = load(&with_file("node_id = 1\nrack = \"a\nlisteners = [\n")).expect_err("must be refused");
     assert!(problems.0.iter().all(|problem| matches!(problem.source, Source::File { .. })));
