@@ -87,6 +87,12 @@ impl Golden {
         }
     }
 
+    /// The bytes stored under `name`, for a value whose encoding may vary, such as the output of a compression library.
+    pub(crate) fn read(&mut self, name: &str) -> Vec<u8> {
+        self.seen.push(name.to_owned());
+        self.stored[name].clone()
+    }
+
     fn finish(self) {
         let missing: Vec<&String> = self.stored.keys().filter(|name| !self.seen.contains(name)).collect();
         assert!(missing.is_empty(), "no test reads {missing:?} of {}", self.set.display());

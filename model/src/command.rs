@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::limits;
 
-/// The only entry format.
+/// The format of an uncompressed entry. `storage::compression` defines the only other format.
 pub const FORMAT: u8 = 1;
 /// Bytes of the header before the lengths.
 const FIXED_BYTES: usize = 20;
@@ -94,6 +94,8 @@ pub struct Payload {
     pub head: Bytes,
     /// Verbatim batches, or the body of a command.
     pub body: Vec<Bytes>,
+    /// The same entry in the form of `storage::compression`. It can differ between replicas, so apply never reads it.
+    pub compressed: Option<Bytes>,
 }
 
 /// Why bytes are not an entry.
@@ -207,7 +209,7 @@ impl Payload {
         }
         let crc = crc32c::crc32c(&head);
         head.put_u32_le(crc);
-        Payload { head: head.freeze(), body }
+        Payload { head: head.freeze(), body, compressed: None }
     }
 
     /// The header, checked against its checksum and against the parts.
@@ -245,10 +247,10 @@ impl Payload {
         if at != stored.len() {
             return Err(Error::Length { needs: at, has: stored.len() });
         }
-        Ok(Payload { head: stored.slice(..header_bytes), body })
+        Ok(Payload { head: stored.slice(..header_bytes), body, compressed: None })
     }
 
-    /// Bytes of header and parts together, which is what storing the entry costs.
+    /// Bytes of header and parts together, before compression.
     pub fn len(&self) -> usize {
         self.head.len() + self.body.iter().map(Bytes::len).sum::<usize>()
     }
@@ -261,6 +263,15 @@ impl Payload {
     /// The slices in the order they are stored, for a vectored write.
     pub fn parts(&self) -> impl Iterator<Item = &Bytes> {
         std::iter::once(&self.head).chain(&self.body)
+    }
+
+    /// The slices to write to disk: the compressed form if there is one, and otherwise [`Self::parts`].
+    pub fn into_stored(mut self) -> Vec<Bytes> {
+        if let Some(compressed) = self.compressed {
+            return vec![compressed];
+        }
+        self.body.insert(0, self.head);
+        self.body
     }
 
     /// Whether the payload is within what one entry may hold.

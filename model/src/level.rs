@@ -18,7 +18,7 @@ pub enum Level {
     V4 = 4,
     /// Transactions, share groups, Redis strings, TTLs, quotas and the archive.
     V5 = 5,
-    /// Not released: new commands need this level.
+    /// Compressed entries and disk quotas. Not released: new commands need this level.
     V6 = 6,
 }
 

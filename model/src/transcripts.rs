@@ -252,7 +252,7 @@ impl PartitionRun {
                 vec![format!("from {:?} {:?}", self.machine.needed_from(), self.machine.needed(from, end))]
             }
             "log-start" => self.apply(ts, Payload::log_start(ts, first)),
-            "damaged" => self.apply(ts, Payload { head: Bytes::from_static(b"\x02junk"), body: vec![] }),
+            "damaged" => self.apply(ts, Payload { head: Bytes::from_static(b"\x02junk"), ..Payload::default() }),
             "move" => {
                 let relocation = self.relocation(rest);
                 self.apply(ts, relocation.payload(ts))

@@ -178,8 +178,8 @@ impl RaftGroups {
             let network = self.network(group, replica, &published, &sleep_state);
             let members_written = log.members_written();
             let log = log.paced_by(published.index());
-            let raft = published.tasks.adopt(Raft::new(replica, config, network, log, machine)).await;
-            let raft = raft.map_err(|error| stopped(&error))?;
+            let raft = published.tasks.adopt(Raft::new(replica, config, network, log.clone(), machine)).await;
+            let raft = raft.map_err(|error| log.start_error(error.to_string()))?;
             if first_campaign == FirstCampaign::Postponed {
                 restart::expect_leader(raft.clone(), sleep_state.clone(), &published.tasks);
             }

@@ -69,6 +69,7 @@ pub use sleep::rules::{ClusterView, Neighbour};
 pub use status::{Mark, Metrics, Status, purged_index, voted_term};
 pub use storage::identity::Terms;
 pub use transport::{Frame, Lane, Transport, TransportError};
+pub use wire::compression_saved_bytes;
 
 /// Which machine a group replicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use storage::{Closed, Done, Reader, Row, RowKind, Writer, codec};
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::Error;
 use crate::fairness::LogWatch;
 use crate::read_ahead::ReadAhead;
 use crate::settings::FRAME_BYTES;
@@ -45,6 +46,8 @@ struct Marks {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
+    /// Whether a read has found a damaged entry. This is not stored.
+    is_damaged: bool,
 }
 
 pub(crate) fn closed(why: &Closed) -> io::Error {
@@ -104,6 +107,7 @@ impl LogStore {
             vote: vote.map(Vote::from),
             committed: committed.map(LogId::from),
             purged: purged.map(LogId::from),
+            is_damaged: false,
         };
         let marks = Arc::new(Mutex::new(marks));
         Ok(LogStore { group, writer, reader, marks, watch: None, applied: None, members_written: Arc::default() })
@@ -147,6 +151,13 @@ impl LogStore {
         self.marks().purged.map(|purged| purged.index)
     }
 
+    /// The error for a replica that openraft failed to start. If a damaged entry was the cause, every restart would
+    /// fail too, so the replica is quarantined and can be rebuilt.
+    pub(crate) fn start_error(&self, reason: String) -> Error {
+        let group = self.group;
+        if self.marks().is_damaged { Error::Quarantined { group, reason } } else { Error::Stopped { group, reason } }
+    }
+
     /// Whether nothing was ever written for this replica.
     pub(crate) fn is_new(&self) -> io::Result<bool> {
         let marks = self.marks();
@@ -187,8 +198,11 @@ impl LogStore {
         if from >= to {
             return Ok(Vec::new());
         }
-        let entries = self.reader.entries(self.group, from, to, bytes).await.map_err(|error| failed(&error))?;
-        entries.into_iter().map(from_stored).collect()
+        let entries = self.reader.entries(self.group, from, to, bytes).await;
+        if let Err(storage::Error::Corrupt(_)) = &entries {
+            self.set_marks(|marks| marks.is_damaged = true);
+        }
+        entries.map_err(|error| failed(&error))?.into_iter().map(from_stored).collect()
     }
 }
 

@@ -24,7 +24,7 @@ use crate::published::Published;
 use crate::settings::{FRAMES_IN_FLIGHT, HEARTBEAT_TIMEOUT, SNAPSHOT_BYTES_PER_SECOND_MIN, SNAPSHOT_DEADLINE};
 use crate::sleep::state::SleepState;
 use crate::throttle::Throttle;
-use crate::types::{Ballot, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
+use crate::types::{Ballot, Data, EntryPayload, LogId, Position, SetMembers, Snapshot, TypeConfig, Vote};
 use crate::window::{Window, Windows};
 use crate::wire::{self, Answer, Call, Candidacy, Refusal, Request};
 use crate::{Lane, Transport, TransportError};
@@ -122,6 +122,7 @@ impl Peer {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let in_flight = (self.appends == Lane::Append).then(|| self.window.begin_append(wire::entry_bytes(&request)));
+        let request = self.in_readable_form(request);
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
         let timeout = in_flight.as_ref().map_or(HEARTBEAT_TIMEOUT, |append| append.timeout);
         let sent = self.send(self.appends, RPCTypes::AppendEntries, timeout, Call::Append(head), body);
@@ -133,6 +134,19 @@ impl Peer {
             };
             append_result(answer, previous, last)
         }
+    }
+
+    /// Drops the compressed forms of the entries, unless the follower is known to read them.
+    fn in_readable_form(&self, mut request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
+        for entry in &mut request.entries {
+            if let EntryPayload::Normal(Data(payload)) = &mut entry.payload
+                && payload.compressed.is_some()
+                && !self.transport.accepts_compressed(self.to.node())
+            {
+                payload.compressed = None;
+            }
+        }
+        request
     }
 
     /// The size limit of a request to a throttled learner; `None` for a voter, or without a throttle.
@@ -344,7 +358,7 @@ mod tests {
     use crate::Frame;
     use crate::machine::Machine;
     use crate::published::State;
-    use crate::types::{Ballot, Data, Entry, EntryPayload};
+    use crate::types::Entry;
     use crate::window::WINDOW_BYTES;
 
     /// A transport that holds each request until the test answers it.

@@ -4,11 +4,11 @@
 
 use bytes::Bytes;
 use model::ReplicaId;
-use model::command::Payload;
 use model::planted::{self, Bug};
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
+use storage::compression;
 
 use crate::Frame;
 use crate::sleep::rules::SleepAgreement;
@@ -132,7 +132,7 @@ fn position(id: &Option<LogId>) -> Option<Position> {
     id.as_ref().map(Position::from)
 }
 
-/// Bytes of the entries of an append.
+/// Uncompressed bytes of the entries of an append.
 pub(crate) fn entry_bytes(request: &AppendEntriesRequest<TypeConfig>) -> usize {
     request.entries.iter().map(payload_bytes).sum()
 }
@@ -177,9 +177,14 @@ pub(crate) fn append(
     for entry in request.entries {
         let at = Position::from(&entry.log_id());
         let payload = to_payload(entry.payload);
-        entries.push(EntryHead { at, bytes: payload.len() as u64 });
-        body.push(payload.head);
-        body.extend(payload.body);
+        if let Some(compressed) = payload.compressed {
+            entries.push(EntryHead { at, bytes: compressed.len() as u64 });
+            body.push(compressed);
+        } else {
+            entries.push(EntryHead { at, bytes: payload.len() as u64 });
+            body.push(payload.head);
+            body.extend(payload.body);
+        }
     }
     let previous = position(&request.prev_log_id);
     let last = entries.last().map(|entry: &EntryHead| entry.at);
@@ -188,8 +193,27 @@ pub(crate) fn append(
     (Append { leader: Ballot::from(&request.vote), previous, committed, entries, digest, asleep }, body)
 }
 
+/// How many bytes longer the entries of a request are after decompression. The receiver adds them to the memory that it
+/// reserves for the request.
+pub fn compression_saved_bytes(head: &Bytes, body: &[Bytes]) -> usize {
+    // `append` starts a slice for each entry, so most requests need not be decoded.
+    if body.iter().all(|slice| compression::saved_bytes(slice) == 0) {
+        return 0;
+    }
+    let frame = Frame { head: head.clone(), body: body.to_vec() };
+    let Ok(Request { call: Call::Append(append), .. }) = Request::from_frame(&frame) else { return 0 };
+
+    let mut rest = frame.joined();
+    let mut saved = 0;
+    for entry in append.entries {
+        let length = rest.len().min(entry.bytes as usize);
+        saved += compression::saved_bytes(&rest.split_to(length));
+    }
+    saved
+}
+
 impl Append {
-    /// The request whose entries are slices of `body`.
+    /// The request whose entries are in `body`. Uncompressed entries are not copied.
     pub(crate) fn into_raft(self, mut body: Bytes) -> std::io::Result<AppendEntriesRequest<TypeConfig>> {
         let mut entries = Vec::with_capacity(self.entries.len());
         let mut next = self.previous.map_or(0, |previous| previous.index.wrapping_add(1));
@@ -201,7 +225,7 @@ impl Append {
             if bytes > body.len() as u64 {
                 return Err(invalid("append", format_args!("entry {} ends after the frame", at.index)));
             }
-            let payload = Payload::from_bytes(body.split_to(bytes as usize)).map_err(|e| invalid("entry", e))?;
+            let payload = compression::decode(body.split_to(bytes as usize)).map_err(|e| invalid("entry", e))?;
             let payload = match from_payload(payload)? {
                 EntryPayload::Normal(_) if planted::is(Bug::DigestIgnored) && at.index == 100 => EntryPayload::Blank,
                 payload => payload,

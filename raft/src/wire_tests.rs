@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use model::NodeId;
+use model::command::Payload;
 use openraft::raft::AppendEntriesRequest;
 
 use super::*;
@@ -74,6 +75,25 @@ fn an_append_is_cut_into_some_that_follow_each_other() {
     assert!(parts.iter().all(|part| part.vote == request().vote && part.leader_commit == request().leader_commit));
     let nothing = split(whole(Vec::new()), 400);
     assert_eq!((nothing.len(), nothing[0].prev_log_id), (1, Some(log_id(7, 0))), "a request without entries is one");
+}
+
+#[test]
+fn a_compressed_entry_is_sent_as_stored_and_counts_with_its_uncompressed_size() {
+    let mut payload = Payload::append(5, vec![vec![7; 100_000].into()]);
+    compression::Compressor::default().compress(&mut payload, || Some(compression::Codec::Lz4));
+    let compressed = payload.compressed.clone().unwrap();
+    let lookalike = Payload::append(5, vec![compressed.clone()]);
+    let mut sent = request();
+    sent.entries[1].payload = EntryPayload::Normal(Data(lookalike));
+    sent.entries[2].payload = EntryPayload::Normal(Data(payload.clone()));
+    assert!(entry_bytes(&sent) > 100_000);
+
+    let (head, body) = append(sent, None, false);
+    assert_eq!(body.last(), Some(&compressed));
+    let frame = Request { from: replica(2), to: replica(1), call: Call::Append(head.clone()) }.to_frame(body);
+    assert_eq!(compression_saved_bytes(&frame.head, &frame.body), payload.len() - compressed.len());
+    let received = head.into_raft(frame.joined()).unwrap().entries.remove(2);
+    assert_eq!(to_payload(received.payload), payload);
 }
 
 #[test]

@@ -51,6 +51,7 @@ pub const SOMETIMES: &[&str] = &[
     "end refused by a leader that does not know it yet",
     "entries claimed",
     "entries dead-lettered",
+    "entries stored compressed",
     "entry deleted by its last group",
     "former password refused",
     "group leader died between join and sync",

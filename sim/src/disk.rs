@@ -30,6 +30,12 @@ pub struct Disks {
     rng: Arc<Mutex<SmallRng>>,
 }
 
+/// Replicas may store the same entry in different forms, so the checkers compare uncompressed bytes.
+fn decompressed(entry: (u64, Bytes)) -> (u64, Bytes) {
+    let (term, stored) = entry;
+    (term, storage::compression::decompress(stored).expect("a node has stored a valid compressed entry"))
+}
+
 impl Disks {
     /// `nodes` empty disks with fsync times of their own.
     pub fn new(nodes: u32, rng: &mut SmallRng) -> Self {
@@ -107,14 +113,14 @@ impl Disks {
         self.rng.lock().random_range(0..sides)
     }
 
-    /// Term and stored bytes of an entry that `node` can not lose any more.
+    /// Term and uncompressed bytes of an entry that `node` can not lose any more.
     pub fn durable(&self, node: u32, group: GroupId, index: u64) -> Option<(u64, Bytes)> {
-        self.disk(node)?.durable(group, index)
+        self.disk(node)?.durable(group, index).map(decompressed)
     }
 
-    /// Term and stored bytes of an entry that `node` wrote last, synced or not.
+    /// Term and uncompressed bytes of an entry that `node` wrote last, synced or not.
     pub fn written(&self, node: u32, group: GroupId, index: u64) -> Option<(u64, Bytes)> {
-        self.disk(node)?.written(group, index)
+        self.disk(node)?.written(group, index).map(decompressed)
     }
 
     /// The term in which `node` has durably voted last, or that it has durably seen.

@@ -2,6 +2,7 @@
 //! and the situations that a sweep must reach. Also runs the readiness checker. Only reads the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use model::GroupId;
@@ -114,6 +115,7 @@ impl Lookout {
             }
             self.look_joined(at, view, history);
             self.look_compacted(view, history);
+            Self::look_compressed(view, history);
             for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
                 let mark = group.mark();
                 self.sleeps(view.node, &group, &mark, views, history);
@@ -139,6 +141,17 @@ impl Lookout {
         let (passes, abandoned) = self.compacted.insert(view.node, now).unwrap_or_default();
         (passes..now.0).for_each(|_| history.count("compaction finished"));
         (abandoned..now.1).for_each(|_| history.count("compaction abandoned"));
+    }
+
+    /// Counts a run in which a node stores compressed entries.
+    fn look_compressed(view: &View, history: &mut History) {
+        const SITUATION: &str = "entries stored compressed";
+        if let Some(rooms) = &view.rooms
+            && !history.counts().contains_key(SITUATION)
+            && rooms.storage_stats().compression_saved_bytes.load(Relaxed) > 0
+        {
+            history.count(SITUATION);
+        }
     }
 
     /// Counts a node that joined while faults went on.

@@ -39,7 +39,7 @@ use tokio::time::sleep;
 use crate::draw::{Workload, Workloads};
 use crate::history::History;
 use crate::operator::RoomCalls;
-use crate::plan::{JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, heal_time, workload_end};
+use crate::plan::{AUDIT, JOBS, LEDGER, LEDGER_BYTES, TABLE, TOPICS, heal_time, workload_end};
 
 /// Pause between two requests of one client, and before a retry.
 pub const PAUSE: Duration = Duration::from_millis(40);
@@ -80,6 +80,10 @@ fn configs(topic: &str) -> Vec<(&'static str, String)> {
     let mut configs = vec![("retention.ms", "-1".to_owned()), ("segment.bytes", "4096".to_owned())];
     if topic == LEDGER {
         configs.push(("retention.bytes", LEDGER_BYTES.to_string()));
+    }
+    if topic == AUDIT {
+        // All other logs use the default codec, LZ4.
+        configs.push(("compression.type", "zstd".to_owned()));
     }
     configs
 }

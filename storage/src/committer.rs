@@ -22,7 +22,7 @@ use crate::deferred::Deferred;
 use crate::engine::{Engine, Op, Table};
 use crate::tail::Tails;
 use crate::writer::LogEntry;
-use crate::{Closed, Error, Stats, WriteDelay, keys};
+use crate::{Closed, Error, Stats, WriteDelay, compression, keys};
 
 /// Called once when the submission is durable (or written, for rows that need no sync), in submission order, on the
 /// committer's thread: it must be short and must not block.
@@ -49,7 +49,7 @@ pub(crate) enum Change {
 impl Change {
     fn bytes(&self) -> usize {
         match self {
-            Change::Append { entries, .. } => entries.iter().map(LogEntry::stored_bytes).sum(),
+            Change::Append { entries, .. } => entries.iter().map(LogEntry::uncompressed_bytes).sum(),
             Change::Ops { ops, .. } => ops.iter().map(Op::bytes).sum(),
         }
     }
@@ -86,8 +86,13 @@ pub(crate) struct Queue {
     pub(crate) stats: Arc<Stats>,
 }
 
-/// The two ends of a new queue.
-pub(crate) fn queue(tails: Arc<Tails>, engine: Arc<dyn Engine>, batch_bytes: usize) -> (Arc<Queue>, Committer) {
+/// The two ends of a new queue. Entries are stored uncompressed until `allows_compression` has returned true.
+pub(crate) fn queue(
+    tails: Arc<Tails>,
+    engine: Arc<dyn Engine>,
+    batch_bytes: usize,
+    allows_compression: fn(&dyn Engine) -> bool,
+) -> (Arc<Queue>, Committer) {
     let queue = Arc::new(Queue {
         state: Mutex::default(),
         queued_bytes: AtomicUsize::new(0),
@@ -95,7 +100,7 @@ pub(crate) fn queue(tails: Arc<Tails>, engine: Arc<dyn Engine>, batch_bytes: usi
         closed: watch::channel(None).0,
         stats: tails.stats.clone(),
     });
-    (queue.clone(), Committer { queue, tails, engine, batch_bytes })
+    (queue.clone(), Committer { queue, tails, engine, batch_bytes, allows_compression, stores_compressed: false })
 }
 
 impl Queue {
@@ -220,12 +225,15 @@ fn wake(mut state: MutexGuard<'_, State>) {
 }
 
 /// The engine's next write: all of `ops` in order, then a sync if `sync` is set.
+#[derive(Default)]
 pub struct Batch {
     /// The operations of all submissions in this batch.
     pub ops: Vec<Op>,
     /// Whether any of them must be durable before completion.
     pub sync: bool,
+    /// The size before compression.
     bytes: usize,
+    saved_bytes: usize,
     newest: u64,
     dones: Vec<Done>,
     reclaims: Vec<(Table, Bytes, Bytes)>,
@@ -238,6 +246,8 @@ pub struct Committer {
     tails: Arc<Tails>,
     engine: Arc<dyn Engine>,
     batch_bytes: usize,
+    allows_compression: fn(&dyn Engine) -> bool,
+    stores_compressed: bool,
 }
 
 impl Committer {
@@ -288,7 +298,47 @@ impl Committer {
             taken.extend(state.waiting.pop_front());
         }
         drop(state);
-        Poll::Ready(Some(build(taken, bytes)))
+        Poll::Ready(Some(self.build(taken, bytes)))
+    }
+
+    fn build(&mut self, taken: Vec<Submission>, bytes: usize) -> Batch {
+        let mut batch = Batch { bytes, ..Batch::default() };
+        for Submission { number, change, done, .. } in taken {
+            batch.newest = number;
+            batch.dones.push(done);
+            match change {
+                Change::Append { group, entries, marks } => {
+                    batch.sync |= !planted::is(Bug::AcknowledgeBeforeSync);
+                    for entry in entries {
+                        self.put_entry(&mut batch, group, entry);
+                    }
+                    batch.ops.extend(marks);
+                }
+                Change::Ops { ops, sync, reclaim } => {
+                    batch.sync |= sync;
+                    batch.ops.extend(ops);
+                    batch.reclaims.extend(reclaim);
+                }
+            }
+        }
+        self.queue.stats.compression_saved_bytes.fetch_add(batch.saved_bytes as u64, Ordering::Relaxed);
+        batch
+    }
+
+    fn put_entry(&mut self, batch: &mut Batch, group: GroupId, entry: LogEntry) {
+        let LogEntry { index, term, mut payload } = entry;
+        // A follower can receive a compressed entry before it learns that the upgrade is finalized. Until then, an
+        // older build can still open its directory.
+        if payload.compressed.is_some() && !self.stores_compressed {
+            self.stores_compressed = (self.allows_compression)(self.engine.as_ref());
+        }
+        if !self.stores_compressed {
+            payload.compressed = None;
+        }
+
+        self.queue.stats.entry_bytes.fetch_add(payload.len() as u64, Ordering::Relaxed);
+        batch.saved_bytes += payload.compressed.as_deref().map_or(0, compression::saved_bytes);
+        batch.ops.push(Op::Put { table: Table::Log, key: keys::log(group, index, term), parts: payload.into_stored() });
     }
 
     /// Closes the committer for good, for a failure outside a write.
@@ -311,7 +361,7 @@ impl Committer {
         let closed = result.err().or_else(|| self.queue.closed.borrow().clone());
         match closed {
             None => {
-                self.queue.stats.committed(batch.sync, took, batch.bytes, batch.dones.len());
+                self.queue.stats.committed(batch.sync, took, batch.bytes - batch.saved_bytes, batch.dones.len());
                 self.tails.flushed(batch.newest);
                 for done in batch.dones {
                     done(Ok(()));
@@ -334,33 +384,6 @@ impl Drop for Committer {
     fn drop(&mut self) {
         self.queue.close(Closed::new("the storage writer has stopped"));
     }
-}
-
-fn build(taken: Vec<Submission>, bytes: usize) -> Batch {
-    let mut batch = Batch { ops: Vec::new(), sync: false, bytes, newest: 0, dones: Vec::new(), reclaims: Vec::new() };
-    for Submission { number, change, done, .. } in taken {
-        batch.newest = number;
-        batch.dones.push(done);
-        match change {
-            Change::Append { group, entries, marks } => {
-                batch.sync |= !planted::is(Bug::AcknowledgeBeforeSync);
-                batch.ops.extend(entries.into_iter().map(|entry| put_entry(group, entry)));
-                batch.ops.extend(marks);
-            }
-            Change::Ops { ops, sync, reclaim } => {
-                batch.sync |= sync;
-                batch.ops.extend(ops);
-                batch.reclaims.extend(reclaim);
-            }
-        }
-    }
-    batch
-}
-
-fn put_entry(group: GroupId, entry: LogEntry) -> Op {
-    let mut parts = entry.payload.body;
-    parts.insert(0, entry.payload.head);
-    Op::Put { table: Table::Log, key: keys::log(group, entry.index, entry.term), parts }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use model::{GroupId, NodeId, StoreId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::compression::{self, Codec};
 use crate::engine::sim::{SimDisk, SimEngine};
 use crate::engine::{Engine, Op, ScanLimit, Table};
 use crate::identity::{self, Terms};
@@ -168,4 +169,17 @@ async fn the_log_of_a_group() {
     assert_eq!(old.entries(GROUP, 1, 4, usize::MAX).await.unwrap(), entries);
     let last_bytes = |reader: &Reader| reader.group_bytes_upto(GROUP, 3) - reader.group_bytes_upto(GROUP, 2);
     assert_eq!(last_bytes(&old), last_bytes(&reader));
+}
+
+/// Peer format 19 sends the same bytes. The compressed data comes from the C libraries of the two codecs.
+#[test]
+fn compressed_entries() {
+    let original = Payload::append(5, vec!["first ".repeat(100).into(), "second".into()]);
+    check("6/compressed", |golden| {
+        for (name, codec) in [("Lz4", Codec::Lz4), ("Zstd", Codec::Zstd)] {
+            let stored = Bytes::from(golden.read(name));
+            assert_eq!(compression::with_header(codec, original.len() as u32, &stored[10..]), stored);
+            assert_eq!(Payload { compressed: None, ..compression::decode(stored).unwrap() }, original);
+        }
+    });
 }

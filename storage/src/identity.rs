@@ -9,7 +9,7 @@ use model::{GroupId, NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Engine, Op, Table};
-use crate::{Error, RowKind, codec, keys};
+use crate::{Error, RowKind, codec, compression, keys};
 
 /// The format of a new data folder. Older builds can open the folder until [`raise`] changes its format.
 pub const FIRST_FORMAT: u32 = 1;
@@ -112,6 +112,11 @@ pub fn raise(engine: &dyn Engine, format: u32) -> Result<(), Error> {
         return Ok(());
     }
     write(engine, &Identity { format, ..identity })
+}
+
+/// Whether the directory's format is known to keep out the builds that cannot read compressed entries.
+pub(crate) fn allows_compression(engine: &dyn Engine) -> bool {
+    matches!(read(engine), Ok(Some(identity)) if identity.format >= compression::LEVEL as u32)
 }
 
 /// Marks the folder as unusable, for example because it is an old copy. `words` tell the operator why. Deletes nothing.

@@ -17,6 +17,7 @@
 
 pub mod codec;
 pub mod committer;
+pub mod compression;
 mod deferred;
 mod derived;
 pub mod engine;
@@ -81,7 +82,8 @@ pub fn open(engine: Arc<dyn Engine>, options: Options) -> Result<(Writer, Reader
     engine.sync()?;
     derived::clear_orphans(engine.as_ref())?;
     let tails = Arc::new(tail::Tails::load(engine.as_ref(), options.tail_bytes)?);
-    let (queue, committer) = committer::queue(tails.clone(), engine.clone(), options.batch_bytes);
+    let (queue, committer) =
+        committer::queue(tails.clone(), engine.clone(), options.batch_bytes, identity::allows_compression);
     let reader = Reader::new(engine.clone(), tails.clone(), queue.clone(), options.aside_pauses);
     let writer = Writer::new(queue, tails);
     engine.drive(committer);

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::GroupId;
-use model::command::Payload;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -19,7 +18,7 @@ use crate::engine::{DiskUsage, Engine, ScanLimit, Table, housekeeping};
 use crate::reread::RereadCache;
 use crate::tail::Tails;
 use crate::writer::LogEntry;
-use crate::{Error, RowKind, Stats, WriteDelay, keys};
+use crate::{Error, RowKind, Stats, WriteDelay, compression, keys};
 
 /// How often a read starts over because a truncation or purge raced it.
 const ATTEMPTS: usize = 100;
@@ -252,7 +251,7 @@ impl Reader {
         self.engine.get(Table::Meta, &keys::meta(kind, group, suffix))
     }
 
-    /// Bytes of a group's log; after a restart off by at most 2 MiB.
+    /// Uncompressed bytes of a group's log; after a restart off by at most 2 MiB.
     pub fn group_bytes(&self, group: GroupId) -> u64 {
         self.tails.bytes(group)
     }
@@ -349,7 +348,7 @@ fn read_log(engine: &dyn Engine, group: GroupId, range: Range<u64>, bytes: usize
             let what = if index < expected { "a second entry with another term" } else { "a missing entry" };
             return Err(Error::Broken { group, index: expected.min(index), what: what.into() });
         }
-        let payload = Payload::from_bytes(value)
+        let payload = compression::decode(value)
             .map_err(|error| Error::Corrupt(format!("entry {index} of group {group}: {error}")))?;
         entries.push(LogEntry { index, term, payload });
     }

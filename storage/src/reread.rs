@@ -32,7 +32,7 @@ impl RereadCache {
 
         let mut bytes = 0;
         let newest = kept.iter().rev().take_while(|(_, entry)| {
-            bytes += entry.stored_bytes();
+            bytes += entry.cached_bytes();
             bytes <= KEPT_BYTES
         });
         let evicted = kept.len() - newest.count();

@@ -84,6 +84,10 @@ pub struct Stats {
     pub batch_submissions: Histogram,
     /// Bytes that this node's leaders have proposed.
     pub proposed_bytes: AtomicU64,
+    /// Bytes of the log entries that were handed to the engine, before compression.
+    pub entry_bytes: AtomicU64,
+    /// The part of `entry_bytes` that compression has saved.
+    pub compression_saved_bytes: AtomicU64,
     /// Log entries read from the engine, because the tail cache did not hold them.
     pub cold_entries: AtomicU64,
     /// Bytes that `Reader::entries_aside` read in small steps.

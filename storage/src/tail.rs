@@ -80,7 +80,7 @@ struct Slot {
 
 impl Slot {
     fn bytes(&self) -> usize {
-        self.entry.stored_bytes() + SLOT_BYTES + self.entry.payload.body.len() * SLICE_BYTES
+        self.entry.cached_bytes() + SLOT_BYTES + self.entry.payload.body.len() * SLICE_BYTES
     }
 }
 
@@ -271,7 +271,7 @@ impl Inner {
     /// Adds the entries to the size line and returns the rows of due marks.
     fn grow(&mut self, group: GroupId, entries: &[LogEntry]) -> Vec<Op> {
         let Some(tail) = self.groups.get_mut(&group) else { return Vec::new() };
-        let marks = entries.iter().filter_map(|entry| tail.size.append(entry.index, entry.stored_bytes() as u64));
+        let marks = entries.iter().filter_map(|entry| tail.size.append(entry.index, entry.uncompressed_bytes() as u64));
         marks
             .map(|Point { index, total }| Op::Put {
                 table: Table::Meta,
@@ -349,7 +349,8 @@ impl Tail {
             return Err(Error::Corrupt(format!("the log of group {group} ends before it starts")));
         };
         let (_, last, term) = keys::parse_log(key)?;
-        let mean = newest.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() / newest.len();
+        let sizes = newest.iter().map(|(key, value)| key.len() + value.len() + Table::Log.saved_bytes(value));
+        let mean = sizes.sum::<usize>() / newest.len();
         let marks = read_marks(engine, group)?;
         let bounds = Some(Bounds { first, last, last_term: Some(term) });
         Ok(Tail { bounds, size: SizeLine::load(first, last, &marks, mean as u64), ..Tail::default() })

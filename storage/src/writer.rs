@@ -27,8 +27,14 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    pub(crate) fn stored_bytes(&self) -> usize {
+    /// The size of the key and the value, before compression.
+    pub(crate) fn uncompressed_bytes(&self) -> usize {
         keys::LOG_KEY_BYTES + self.payload.len()
+    }
+
+    /// The size of the entry in a cache, which holds both of its forms.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.uncompressed_bytes() + self.payload.compressed.as_ref().map_or(0, Bytes::len)
     }
 }
 

@@ -25,7 +25,8 @@ fn disk_space_comes_back_and_consumers_begin_at_the_log_start() {
     let mut servers = Servers::new(3, &["storage.retention_check=500ms", "storage.memtable_bytes=4MiB"]);
     servers.start_all();
     servers.ready_within(Duration::from_secs(40));
-    flotilla(&servers, &["topic", "create", TOPIC, "--partitions", "1", "--replication", "3"]);
+    let uncompressed = "--config=compression.type=uncompressed";
+    flotilla(&servers, &["topic", "create", TOPIC, "--partitions", "1", "--replication", "3", uncompressed]);
     produce(&servers.bootstrap());
     let full: Vec<u64> = servers.nodes.iter().map(|node| du(&node.data)).collect();
 

@@ -27,6 +27,8 @@ const SETTINGS: [&str; 3] =
 /// Probed after each round, by six keys of six partitions.
 const PROBE: &str = "probe";
 const PROBE_LINES: &str = "w:0\nh:1\nb:2\nf:3\na:4\nd:5\n";
+/// The flag for a topic whose repetitive records must take their full size on disk.
+pub const UNCOMPRESSED: &str = "--config=compression.type=uncompressed";
 /// A topic of known records, large enough for blob files. It is verified after every damage.
 const CARGO: &str = "cargo";
 const CARGO_LINES: usize = 3_000;
@@ -65,7 +67,7 @@ impl World {
         servers.ready_within(READY_WITHIN);
         let mut world = Self { servers, small, dice: Dice::new(seed) };
         world.ok(&["topic", "create", PROBE, "--partitions", "6", "--replication", "3"], "");
-        world.ok(&["topic", "create", CARGO, "--partitions", "3", "--replication", "3"], "");
+        world.ok(&["topic", "create", CARGO, "--partitions", "3", "--replication", "3", UNCOMPRESSED], "");
         // Small batches reach every partition, and blob files: large ones go to the value log.
         world.ok(&["topic", "produce", CARGO, "--batch", "8KiB"], &cargo().join("\n"));
         world.healed(READY_WITHIN);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use harness::{count, healed_within, http, power};
 use serde_json::Value;
 
-use crate::chaos::{SMALL, World};
+use crate::chaos::{SMALL, UNCOMPRESSED, World};
 
 /// Half of the nodes' `storage.disk_free_bytes_min`.
 const LOW_KIB: u64 = 32 << 10;
@@ -70,7 +70,7 @@ fn refused(world: &World, topic: &str, partition: &str) -> String {
 fn completely(world: &mut World) -> String {
     let (from, spill) = (world.servers.node(SMALL).log_bytes(), (SPILL_LINE.to_owned() + "\n").repeat(SPILL_LINES));
     let topic = format!("spill-{}", world.dice.below(u64::MAX));
-    world.ok(&["topic", "create", &topic, "--partitions", "3", "--replication", "3"], "");
+    world.ok(&["topic", "create", &topic, "--partitions", "3", "--replication", "3", UNCOMPRESSED], "");
     fill(world, 0);
     let started = Instant::now();
     while world.servers.node(SMALL).ended().is_none() {

@@ -12,7 +12,7 @@ const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not supported.";
 const NO_SEGMENTS: &str = "Flotilla does not store logs in segment files.";
 const ALWAYS_SYNCED: &str = "every record is synced to disk on a majority of replicas before it is acknowledged.";
-const LEVEL: &str = "the broker keeps the producer's compression.";
+const LEVEL: &str = "the broker always uses a fast compression level.";
 
 const fn unset(name: &'static str, kind: Kind, doc: &'static str) -> Key {
     Key { name, kind, default: None, rule: Any, support: ReadOnly, broker_name: "", doc }
@@ -33,9 +33,8 @@ pub const BROKER_KEYS: &[Key] = &[
     unset("broker.rack", String, "Rack of the node. The replicas of a partition are spread across racks."),
     key("compression.gzip.level", Int, "-1", Range(-1, 9), Kept(LEVEL), "Level used when the broker compresses with gzip."),
     key("compression.lz4.level", Int, "9", Range(1, 17), Kept(LEVEL), "Level used when the broker compresses with lz4."),
-    key("compression.type", String, "producer", OneOf(CODECS),
-        Kept("batches keep the producer's compression, and consumers can read every codec."),
-        "How batches are compressed in the log."),
+    key("compression.type", String, "producer", OneOf(CODECS), Honoured,
+        "How the log is compressed on disk and between nodes. Consumers receive batches as they were produced."),
     key("compression.zstd.level", Int, "3", Range(-131072, 22), Kept(LEVEL), "Level used when the broker compresses with zstd."),
     key("default.replication.factor", Int, "3", Range(1, 32767), Honoured,
         "Default replication factor of new topics, limited by the number of nodes."),

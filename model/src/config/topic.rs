@@ -11,7 +11,7 @@ const LATER_TIERED: &str = "tiered storage is not supported.";
 const NO_SEGMENTS: &str = "Flotilla does not store logs in segment files.";
 const ALWAYS_SYNCED: &str = "every record is synced to disk on a majority of replicas before it is acknowledged.";
 const NO_REPLICA_THROTTLE: &str = "a node's throttle applies to all of its new replicas, and to no others.";
-const LEVEL: &str = "the broker keeps the producer's compression.";
+const LEVEL: &str = "the broker always uses a fast compression level.";
 
 /// Needs storage level 4.
 pub const REDIS_VALUE: &str = "flotilla.redis.value";
@@ -51,9 +51,9 @@ pub const TOPIC_KEYS: &[Key] = &[
         kind: String,
         default: Some("producer"),
         rule: OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
-        support: Kept("batches keep the producer's compression, and consumers can read every codec."),
+        support: Honoured,
         broker_name: "compression.type",
-        doc: "How batches are compressed in the log.",
+        doc: "How the log is compressed on disk and between nodes. Consumers receive batches as they were produced.",
     },
     Key {
         name: "compression.zstd.level",

@@ -225,8 +225,8 @@ fn unintelligible_entries_change_nothing_but_the_applied_index() {
     damaged[9] ^= 1;
     let too_many = Payload::append(0, vec![sample_batch(&plain(1), 0); limits::BATCHES_PER_ENTRY_MAX + 1]);
     let hostile = [
-        Payload { head: Bytes::from(damaged), body: good.body.clone() },
-        Payload { head: good.head.clone(), body: vec![] },
+        Payload { head: Bytes::from(damaged), ..good.clone() },
+        Payload { body: vec![], ..good.clone() },
         Payload::default(),
         Payload::command(Tag::Controller, 0, Bytes::from_static(b"?")),
         Payload::command(Tag::LogStart, 0, Bytes::from_static(b"short")),
@@ -526,7 +526,7 @@ fn take(log: &mut Log, reference: &mut Reference, step: &Step) -> Result<(), Tes
         Step::Wait(ms) => log.now += ms,
         Step::Checkpoint => log.last_checkpoint = Some(log.checkpoint()),
         Step::Garbage(bytes, true) => {
-            let payload = Payload { head: Bytes::from(bytes.clone()), body: vec![] };
+            let payload = Payload { head: Bytes::from(bytes.clone()), ..Payload::default() };
             prop_assert!(matches!(log.apply(payload).0, Reply::Dead(_)));
         }
         Step::Garbage(bytes, false) => {

@@ -53,7 +53,7 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout};
 
 use crate::rpc::questions::Question;
-use crate::seams::formats::BASELINE;
+use crate::seams::formats::{BASELINE, V19};
 use crate::seams::{Net, Stop};
 use crate::tasks::Tasks;
 use connector::Connector;
@@ -261,6 +261,10 @@ impl Peers {
 }
 
 impl raft::Transport for Peers {
+    fn accepts_compressed(&self, node: NodeId) -> bool {
+        self.format(node).is_some_and(|format| format >= V19)
+    }
+
     fn call(
         &self,
         to: NodeId,

@@ -34,6 +34,11 @@ pub struct Rooms {
 }
 
 impl Rooms {
+    /// The counters of the node's store.
+    pub fn storage_stats(&self) -> Arc<storage::Stats> {
+        self.reader.stats()
+    }
+
     pub(crate) fn new(base: Arc<Base>, access: Access, archive: ArchiveConfig, stores: Arc<dyn EngineFactory>) -> Self {
         let log = Log::new(base.clone(), access.clone());
         let cluster = Cluster::new(base, access.clone());

@@ -209,7 +209,7 @@ impl Node {
 
     /// The counters of the node's store, which stay readable during and after the shutdown.
     pub fn storage_stats(&self) -> Arc<storage::Stats> {
-        self.rooms.reader.stats()
+        self.rooms.storage_stats()
     }
 
     /// Makes one partition's actor panic: fault drills and tests.

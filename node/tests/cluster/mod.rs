@@ -4,6 +4,7 @@ mod admin;
 mod backup;
 mod backup_increments;
 mod clocks;
+mod compression;
 mod console;
 mod consumers;
 mod digests;

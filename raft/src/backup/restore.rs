@@ -11,6 +11,7 @@ use model::retention::Segment;
 use model::stream::{Batch, Command, DeadlineCommand};
 use model::{GroupId, ReplicaId};
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
+use storage::compression::{Codec, Compressor};
 use storage::{LogEntry, Reader, Writer, codec};
 
 use super::frame::Frame;
@@ -40,6 +41,8 @@ pub struct Restore {
     pub segment: Segment,
     /// The log and its records lose their TTLs.
     pub lifts_deadlines: bool,
+    /// Compresses the entries, which a backup holds uncompressed.
+    pub compression: Option<Codec>,
 }
 
 impl Restore {
@@ -106,8 +109,10 @@ impl Restore {
             return Ok(());
         }
         let mut entries = Vec::new();
+        let mut compressor = Compressor::default();
         for Frame { term, index, data, .. } in frames {
-            let payload = Payload::from_bytes(data).map_err(|error| invalid("entry", error))?;
+            let mut payload = Payload::from_bytes(data).map_err(|error| invalid("entry", error))?;
+            compressor.compress(&mut payload, || self.compression);
             let mut entry = from_stored(LogEntry { index, term, payload })?;
             if let EntryPayload::Membership(membership) = &mut entry.payload {
                 *membership = self.membership();

@@ -2,6 +2,7 @@
 //! One program: each one more would cost its build a quarter of a minute.
 mod backup;
 mod change;
+mod compression;
 mod controller;
 mod coordinator;
 mod cost;

@@ -330,6 +330,7 @@ async fn restored(mut bytes: &[u8], last: u64) -> (Cluster, Group) {
         voters: [replica(7)].into(),
         segment: SEGMENT,
         lifts_deadlines: false,
+        compression: None,
     };
     let frames = std::iter::from_fn(|| Frame::read(&mut bytes).unwrap());
     restore.write(&writer, &reader, &mut frames.take_while(|frame| frame.index <= last).map(Ok)).await.unwrap();

@@ -170,8 +170,15 @@ struct Started {
 async fn restore_and_start(disk: &SimDisk, group: GroupId, kind: Kind, mut bytes: &[u8]) -> anyhow::Result<Started> {
     let replica = ReplicaId::new(NodeId(1), 1);
     let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
-    let restore =
-        Restore { group, kind, replica, voters: [replica].into(), segment: Segment::default(), lifts_deadlines: false };
+    let restore = Restore {
+        group,
+        kind,
+        replica,
+        voters: [replica].into(),
+        segment: Segment::default(),
+        lifts_deadlines: false,
+        compression: None,
+    };
     restore.write(&writer, &reader, &mut std::iter::from_fn(|| Frame::read(&mut bytes).transpose())).await?;
     disk.crash(0);
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::FutureExt;
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::task::JoinSet;
@@ -271,7 +271,15 @@ impl Client {
         } else {
             0
         };
-        format!("<{}>{}", self.label(), ".".repeat(padding))
+
+        // LZ4 cannot compress random characters, so the message is still large between the nodes and on disk.
+        let mut rng = SmallRng::seed_from_u64(self.number);
+        let mut message = format!("<{}>", self.label()).into_bytes();
+        for _ in 0..padding / 8 {
+            let characters = (rng.random::<u64>() & u64::from_le_bytes([0x1f; 8])) | u64::from_le_bytes([b'@'; 8]);
+            message.extend_from_slice(&characters.to_le_bytes());
+        }
+        String::from_utf8(message).expect("the padding is ASCII")
     }
 
     fn record_confirmation(&mut self) {

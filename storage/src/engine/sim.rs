@@ -529,7 +529,7 @@ impl Engine for SimEngine {
         let range =
             state.live.table(table).range::<[u8], _>((std::ops::Bound::Included(from), std::ops::Bound::Excluded(to)));
         let rows: &mut dyn Iterator<Item = (&Bytes, &Bytes)> = if reverse { &mut range.rev() } else { &mut { range } };
-        let rows = limit.take(rows.map(|(key, value)| (key.clone(), value.clone())));
+        let rows = limit.take(table, rows.map(|(key, value)| (key.clone(), value.clone())));
         state.sound(table, &rows.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>())?;
         Ok(rows)
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use storage::compression::{Codec, with_header};
 use storage::engine::sim::SimDisk;
 use storage::{Engine, Op, Options, RowKind, ScanLimit, Table};
 
@@ -16,6 +17,7 @@ fn suite(new: impl Fn() -> Box<dyn Disk>) {
     operations_of_a_batch_apply_in_order(new().as_ref());
     tables_are_apart(new().as_ref());
     scans_keep_order_bounds_and_limits(new().as_ref());
+    scans_count_log_entries_uncompressed(new().as_ref());
     range_deletes_are_half_open(new().as_ref());
     everything_survives_a_clean_reopen(new().as_ref());
     usage_is_told(new().as_ref());
@@ -152,6 +154,19 @@ fn what_is_synced_never_falls(disk: &dyn Disk) {
         engine.sync().unwrap();
         assert!(engine.synced() > told, "a sync");
         told = engine.synced();
+    }
+}
+
+fn scans_count_log_entries_uncompressed(disk: &dyn Disk) {
+    let engine = disk.open();
+    let limit = ScanLimit { bytes: 2_500_000, ..ALL };
+    // RocksDB stores the larger values in its value log.
+    for stored_bytes in [100, 300_000] {
+        let value = with_header(Codec::Lz4, 1_000_000, &vec![0; stored_bytes]);
+        for (table, expected) in [(Table::Log, 2), (Table::Meta, 3)] {
+            engine.write(&["a", "b", "c"].map(|key| put(table, key, &[&value[..]])), false).unwrap();
+            assert_eq!(keys(engine.as_ref(), table, "a", "z", limit, false).len(), expected);
+        }
     }
 }
 

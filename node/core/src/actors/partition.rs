@@ -11,11 +11,13 @@ use model::planted::{self, Bug};
 use model::{GroupId, NodeId, ReplicaId};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use raft::{Kind, ProposeError, Proposed};
+use storage::compression::Compressor;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::base::Context;
+use crate::base::compression::codec_of;
 use crate::groups::coordinator::Coordinator;
 use crate::log::entries::{answer, pack, time_for};
 use crate::log::linger::{Linger, LingerLimits};
@@ -101,6 +103,7 @@ pub struct Partition {
 pub struct State {
     local: Arc<LocalPartition>,
     linger: Linger,
+    compressor: Compressor,
     /// A timer will send `Lingered`.
     timed: bool,
     /// The Raft group is being woken; appends wait.
@@ -151,6 +154,7 @@ impl Actor for Partition {
         Ok(State {
             local,
             linger: Linger::new(LingerLimits::LEADER),
+            compressor: Compressor::default(),
             timed: false,
             waking: false,
             without_quorum: None,
@@ -350,6 +354,13 @@ impl Partition {
         }));
     }
 
+    fn compress(&self, payloads: &mut [Payload], state: &mut State) {
+        let topic = state.local.placement().id;
+        for payload in payloads {
+            state.compressor.compress(payload, || codec_of(&self.context.image.borrow(), topic, self.context.node));
+        }
+    }
+
     /// Proposes `payloads` during the call. Their outcome is reported as unknown if another node takes over and this
     /// replica does not learn the outcome, for example because its disk hangs.
     ///
@@ -413,7 +424,8 @@ impl Partition {
 
             let now = self.context.clock.now();
             let entries = pack(jobs, state.local.raft().partition(|log| time_for(log, now)).unwrap_or(now));
-            let (payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+            let (mut payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+            self.compress(&mut payloads, state);
             let decided = self.propose_until_replaced(&state.local, role.term, payloads);
             state.linger.proposed(bytes);
 

@@ -18,6 +18,7 @@ use storage::Engine;
 
 use super::expired::ExpiredRecords;
 use super::folder::{BackupFolder, Error, Manifest};
+use crate::base::compression::codec_of;
 use crate::cluster::bootstrap::Roster;
 use crate::peer::directory::Member;
 
@@ -131,6 +132,7 @@ impl NewCluster {
             voters,
             segment: Default::default(),
             lifts_deadlines: false,
+            compression: None,
         };
         let written = restore.write(&writer, &reader, &mut std::iter::once(Ok(self.controller.clone()))).await;
         written.map_err(Error::at(&self.folder.path_of(group)))?;
@@ -143,6 +145,7 @@ impl NewCluster {
                 segment: self.image.retention(topic, Some(node)).segment,
                 // A lock without its TTL would be held for ever.
                 lifts_deadlines: self.keeps_expired && self.image.kind_of(topic) != LogKind::RedisStrings,
+                compression: codec_of(&self.image, topic.id, node),
             };
             let path = self.folder.path_of(placed.group);
             if self.manifest.parts.contains_key(&placed.group) {

@@ -10,10 +10,12 @@ use model::machine::Reply;
 use model::partition::{MovedBatch, Relocation};
 use model::record::{BatchKind, LiveBatch};
 use model::stream;
+use storage::compression::Compressor;
 use tokio::time::{sleep, timeout};
 
 use super::selection::{Selection, Task, committed_view};
 use crate::base::Error;
+use crate::base::compression::codec_of;
 use crate::log::Log;
 use crate::log::read::{bounds, bytes_of};
 use crate::log::types::Step;
@@ -241,7 +243,10 @@ impl<'a> Pass<'a> {
 
     async fn propose(&self, moves: Relocation, bytes: usize, now_ms: i64) -> Result<(), Abandoned> {
         let _permit = self.log.budget.take(bytes).await;
-        match self.commit(moves.payload(now_ms)).await? {
+        let mut payload = moves.payload(now_ms);
+        let codec = codec_of(&self.log.image(), self.local.placement().id, self.log.node_id());
+        Compressor::default().compress(&mut payload, || codec);
+        match self.commit(payload).await? {
             Reply::Relocated(true) => Ok(()),
             other => Err(Abandoned::Refused(Box::new(other))),
         }

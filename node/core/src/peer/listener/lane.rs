@@ -127,6 +127,7 @@ impl IncomingLane {
             activity.set_paused(false);
 
             let frame = read_rest(&mut reader, length).await?;
+            let permit = self.reserve_for_decompression(&frame, permit, activity).await;
             if frame.service == Service::Placeholder && self.has_bulk {
                 self.placeholders.push(frame.id, frame.group);
             } else if self.placeholders.blocks(frame.group) {
@@ -140,9 +141,29 @@ impl IncomingLane {
         Ok(())
     }
 
+    /// Exchanges the permit of a frame with compressed entries for one that covers their uncompressed size.
+    async fn reserve_for_decompression(
+        &self,
+        frame: &Frame,
+        permit: Option<OwnedSemaphorePermit>,
+        activity: &Activity,
+    ) -> Option<OwnedSemaphorePermit> {
+        let saved = compression_saved_bytes(frame);
+        if saved == 0 {
+            return permit;
+        }
+
+        // Connections that kept their permits while they wait for more could deadlock.
+        drop(permit);
+        activity.set_paused(true);
+        let permit = self.server.take_budget(self.hello.lane, frame.length() + saved).await;
+        activity.set_paused(false);
+        permit
+    }
+
     /// Holds a request back until the earlier requests of its group have arrived on the bulk connection.
     async fn hold(&self, frame: Frame) -> io::Result<()> {
-        let bytes = frame.length().min(HELD_BYTES_MAX) as u32;
+        let bytes = (frame.length() + compression_saved_bytes(&frame)).min(HELD_BYTES_MAX) as u32;
         self.main.activity.set_paused(true);
         let permit = self.held_budget.clone().acquire_many_owned(bytes).await.ok();
         self.main.activity.set_paused(false);
@@ -167,6 +188,7 @@ impl IncomingLane {
             activity.set_paused(false);
 
             let frame = read_rest(&mut reader, length).await?;
+            let permit = self.reserve_for_decompression(&frame, permit, activity).await;
             let held = self.placeholders.release(frame.id)?;
             if frame.service != Service::Placeholder {
                 self.start(Received { frame, permit }).await?;
@@ -194,6 +216,10 @@ impl IncomingLane {
         let connection = if is_bulk { &self.bulk } else { &self.main };
         let _closing = connection.output.send(frame.encode());
     }
+}
+
+fn compression_saved_bytes(frame: &Frame) -> usize {
+    if frame.service == Service::Raft { raft::compression_saved_bytes(&frame.head, &frame.body) } else { 0 }
 }
 
 async fn write_answers(

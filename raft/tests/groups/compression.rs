@@ -1,0 +1,93 @@
+//! A compressed entry keeps its form on the network and on disk, but only where the receiver is known to read it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::{NodeId, StoreId};
+use raft::{Error, Kind};
+use storage::compression::{self, Codec, Compressor};
+use storage::{Owner, identity};
+
+use crate::harness::{Cluster, GROUP, payload, replica};
+
+const TEXT_BYTES: usize = 1 << 20;
+const SYNCED_WITHIN: Duration = Duration::from_millis(20);
+
+/// Three nodes that accept compressed entries, with data directories in the given formats.
+async fn cluster_with(formats: [u32; 3]) -> Cluster {
+    let mut cluster = Cluster::new(3, 3, Kind::Partition).await;
+    cluster.leader().await;
+    cluster.converge().await;
+    for (node, format) in (1..).zip(formats) {
+        cluster.crash(node, 0).await;
+        let engine = cluster.disks[&node].open();
+        identity::claim(engine.as_ref(), &Owner { node: NodeId(node), cluster: None }, StoreId(7)).unwrap();
+        identity::raise(engine.as_ref(), format).unwrap();
+        cluster.restart(node).await;
+        cluster.net.lock().unwrap().accepts_compressed.insert(NodeId(node));
+    }
+    cluster
+}
+
+/// Writes a compressed entry to the disks of all running nodes. Returns its index and its compressed form.
+async fn write_compressed(cluster: &Cluster) -> (u64, Bytes) {
+    let mut entry = payload(&"x".repeat(TEXT_BYTES));
+    Compressor::default().compress(&mut entry, || Some(Codec::Lz4));
+    let compressed = entry.compressed.clone().unwrap();
+    let leader = cluster.group(cluster.leader().await);
+    cluster.converge().await;
+    let index = leader.propose(vec![entry]).await.remove(0).unwrap().index;
+    tokio::time::sleep(SYNCED_WITHIN).await;
+    (index, compressed)
+}
+
+fn stored(cluster: &Cluster, node: u32, index: u64) -> Bytes {
+    cluster.disks[&node].durable(GROUP, index).unwrap().1
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_catch_up_from_disk_is_compressed_only_for_a_node_that_accepts_it() {
+    for accepts in [true, false] {
+        let mut cluster = cluster_with([6, 6, 6]).await;
+        cluster.crash(3, 0).await;
+        let (index, compressed) = write_compressed(&cluster).await;
+        for node in [1, 2] {
+            assert_eq!(stored(&cluster, node, index), compressed);
+            cluster.crash(node, 0).await;
+            cluster.restart(node).await;
+        }
+
+        if !accepts {
+            cluster.net.lock().unwrap().accepts_compressed.remove(&NodeId(3));
+        }
+        cluster.restart(3).await;
+        cluster.leader().await;
+        cluster.converge().await;
+        tokio::time::sleep(SYNCED_WITHIN).await;
+        assert_eq!(stored(&cluster, 3, index) == compressed, accepts);
+        assert_eq!(cluster.net.lock().unwrap().bytes < TEXT_BYTES as u64, accepts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_below_level_6_stores_the_same_entry_uncompressed() {
+    let cluster = cluster_with([6, 6, 5]).await;
+    let (index, compressed) = write_compressed(&cluster).await;
+    assert_eq!(stored(&cluster, 1, index), compressed);
+    assert!(stored(&cluster, 3, index) == compression::decompress(compressed).unwrap());
+    cluster.converge().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_cannot_start_because_of_a_damaged_entry_is_quarantined() {
+    let mut cluster = cluster_with([6, 6, 6]).await;
+    let (index, compressed) = write_compressed(&cluster).await;
+    // The follower has not applied the entry yet, so it must read the entry when it starts.
+    let follower = cluster.leader().await % 3 + 1;
+    cluster.crash(follower, 0).await;
+    assert!(cluster.disks[&follower].corrupt(GROUP, index, compressed.len() - 1));
+
+    cluster.boot(follower);
+    let opened = cluster.nodes[&follower].open(GROUP, Kind::Partition, replica(follower), None).await;
+    assert!(matches!(opened, Err(Error::Quarantined { .. })), "{opened:?}");
+}
