@@ -139,6 +139,20 @@ groups:
         annotations:
           summary: "{{ $value }} nodes stall repeatedly, so failovers take longer. Find the nodes with `flotilla cluster health`. Give them more CPU, or raise raft.node_dead_after on all nodes."
           runbook: docs/runbook.md#leaders-keep-changing
+      - alert: DiskQuotaReached
+        expr: flotilla:findings{kind="disk_quota_reached"} > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A virtual host or a topic prefix has reached its disk quota, so its writes are rejected. Find it with `flotilla quota ls`. Delete data, shorten retention, or raise the quota."
+          runbook: docs/runbook.md#a-disk-quota-is-reached
+      - alert: DiskQuotaLow
+        expr: flotilla:findings{kind="disk_quota_low"} > 0
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A virtual host or a topic prefix uses more than 80% of its disk quota. Find it with `flotilla quota ls`. Delete data, shorten retention, or raise the quota."
+          runbook: docs/runbook.md#a-disk-quota-is-reached
       - alert: BoundReached
         expr: flotilla:findings{kind="bound_reached"} > 0
         for: 5m

@@ -147,6 +147,7 @@ bugs! {
     BlockedPortIgnored = "a node whose peer port is blocked keeps leading (the other nodes cannot forward their clients' requests)",
     LargePacketLossIgnored = "a node whose links drop large packets keeps leading (heartbeats renew its lease, but it commits nothing)",
     BacklogIgnored = "a restarted node reports ready before it has caught up (stopping another node then stalls writes)",
+    DiskQuotaDrops = "a disk quota rejects a publish without confirms instead of blocking it (the message is lost silently)",
 }
 
 impl Bug {

@@ -22,6 +22,7 @@ pub mod cursor_settled;
 pub mod cursors_apart;
 pub mod cut_link_served;
 pub mod deposed_refuses;
+pub mod disk_quota_holds;
 pub mod each_tick;
 pub mod end_linearizable;
 pub mod fork_named;
@@ -179,6 +180,7 @@ pub const ALL: &[Checker] = &[
     ("S27 TransactionsWhole", transaction_whole::check),
     ("S27 OffsetsAgree", transaction_offsets::check),
     ("S29 QuotaHolds", quota_holds::check),
+    ("S32 DiskQuotaHolds", disk_quota_holds::check),
     ("L2 OperationsEnd", operations_end::check),
     ("L5 GroupsSettle", groups_settle::check),
     ("L7 QueuesDrain", queues_drain::check),

@@ -58,6 +58,8 @@ pub enum Workload {
     Archive,
     /// Clients of Redis and AMQP share a quota, and keep reconnecting.
     Quotas,
+    /// AMQP publishers exhaust a disk quota. It runs only where `--workloads` names it.
+    DiskQuota,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -75,6 +77,7 @@ impl Workload {
             Self::Locks | Self::Quotas => 25,
             // A run with logins has fewer upgrades, and hardly any damage.
             Self::Logins => 15,
+            Self::DiskQuota => 0,
         }
     }
 
@@ -169,6 +172,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Logins => is_closed,
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
         Workload::Transactions | Workload::Shares | Workload::Archive | Workload::Quotas => false,
+        Workload::DiskQuota => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod client;
+mod disk_quota;
 pub mod groups;
 pub mod library;
 pub mod locks;
@@ -152,9 +153,8 @@ pub async fn run(
             Workload::Restores => {
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
-            Workload::Quotas => {
-                tasks.spawn_local(quotas::run(seed, calls.clone(), history.clone()));
-            }
+            Workload::DiskQuota => drop(tasks.spawn_local(disk_quota::run(calls.clone(), history.clone()))),
+            Workload::Quotas => drop(tasks.spawn_local(quotas::run(seed, calls.clone(), history.clone()))),
             Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions | Workload::Shares => {}
             Workload::Backups | Workload::Deposed | Workload::Grants | Workload::Archive => {}
         }

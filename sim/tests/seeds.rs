@@ -62,6 +62,14 @@ fn a_forked_majority_is_named_and_the_newer_node_keeps_its_logs() {
 }
 
 #[test]
+fn a_disk_quota_stops_only_its_tenant_and_loses_nothing() {
+    let seeds = if std::env::var_os("FLOTILLA_LONG").is_some() { 12 } else { 2 };
+    for seed in 1..=seeds {
+        assert!(succeeds(&["seed", &seed.to_string(), "--workloads", "disk-quota"]), "seed {seed} fails");
+    }
+}
+
+#[test]
 fn clients_leave_an_isolated_node() {
     assert!(succeeds(&["seed", "1", "--lasting", "isolation"]), "the lasting isolation of seed 1 fails");
 }

@@ -39,5 +39,12 @@ fn quotas_are_set_listed_and_removed() {
     sh.says(&format!("{rm} producer_byte_rate"), "removed producer_byte_rate for");
     sh.says(rm, "removed controller_mutation_rate for");
     assert_eq!(listed(), json!([]));
+
+    for entity in ["--vhost /", "--topic-prefix logs."] {
+        sh.says(&format!("flotilla quota set {entity} max-disk-bytes=5GiB"), "set max-disk-bytes=5 GiB for");
+        sh.says("flotilla quota ls | tr -s ' '", "max-disk-bytes 5 GiB (");
+        sh.says(&format!("flotilla quota rm {entity}"), "removed max-disk-bytes for");
+        assert_eq!(listed(), json!([]));
+    }
     sh.says("flotilla connection top", "USER  CONNECTIONS  IN/S  OUT/S  THROTTLED\n\nFROM");
 }

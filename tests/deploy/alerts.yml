@@ -242,6 +242,28 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a tenant has reached its disk quota
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="disk_quota_reached"}', values: 0 0 1x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DiskQuotaReached", alertstate="firing"}', eval_time: 3m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="DiskQuotaReached", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a tenant uses more than 80% of its disk quota
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="disk_quota_low"}', values: 0 0 1x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DiskQuotaLow", alertstate="firing"}', eval_time: 3m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="DiskQuotaLow", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a share group finds its name taken
     interval: 1m
     input_series:

@@ -1,6 +1,7 @@
 //! The table of quotas: who is limited, in what, and which entry holds for a client.
 //! Invariant: the table has no entry without a value. Values are thousandths, since named types hold no floats.
 mod change;
+mod disk;
 mod section;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use change::QuotaChange;
+pub use disk::DiskTenants;
 
 /// The stored value of 1.
 pub const QUOTA_UNIT: u64 = 1_000;
@@ -22,7 +24,7 @@ pub enum QuotaName {
     Default,
 }
 
-/// Whom an entry limits: a user, a client id or both; or an address; or a virtual host.
+/// Whom an entry limits: a user, a client id or both; or an address; or a virtual host; or a topic prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,6 +35,9 @@ pub struct QuotaEntity {
     pub ip: Option<QuotaName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vhost: Option<String>,
+    /// Storage level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_prefix: Option<String>,
 }
 
 impl QuotaEntity {
@@ -43,13 +48,24 @@ impl QuotaEntity {
     pub fn of_vhost(name: &str) -> Self {
         Self { vhost: Some(name.to_owned()), ..Self::default() }
     }
+
+    pub fn of_topic_prefix(prefix: &str) -> Self {
+        Self { topic_prefix: Some(prefix.to_owned()), ..Self::default() }
+    }
 }
 
 /// As in `user 'ann', the default client id`.
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let vhost = self.vhost.clone().map(QuotaName::Named);
-        let parts = [("user", &self.user), ("client id", &self.client_id), ("address", &self.ip), ("vhost", &vhost)];
+        let prefix = self.topic_prefix.clone().map(QuotaName::Named);
+        let parts = [
+            ("user", &self.user),
+            ("client id", &self.client_id),
+            ("address", &self.ip),
+            ("vhost", &vhost),
+            ("topic prefix", &prefix),
+        ];
         let words = parts.into_iter().filter_map(|(kind, name)| match name.as_ref()? {
             QuotaName::Named(name) => Some(format!("{kind} '{name}'")),
             QuotaName::Default => Some(format!("the default {kind}")),
@@ -69,10 +85,12 @@ pub enum QuotaKey {
     MaxConnections,
     MaxChannels,
     MaxQueues,
+    /// Storage level 6.
+    MaxDiskBytes,
 }
 
 impl QuotaKey {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
         Self::ControllerMutationRate,
@@ -81,6 +99,7 @@ impl QuotaKey {
         Self::MaxConnections,
         Self::MaxChannels,
         Self::MaxQueues,
+        Self::MaxDiskBytes,
     ];
 
     pub fn name(self) -> &'static str {
@@ -93,6 +112,7 @@ impl QuotaKey {
             Self::MaxConnections => "max-connections",
             Self::MaxChannels => "max-channels",
             Self::MaxQueues => "max-queues",
+            Self::MaxDiskBytes => "max-disk-bytes",
         }
     }
 
@@ -100,9 +120,9 @@ impl QuotaKey {
         Self::ALL.into_iter().find(|key| key.name() == name)
     }
 
-    /// Whether this is one of RabbitMQ's limits. The other keys are Kafka's.
+    /// Whether this key is managed like RabbitMQ's limits. The other keys are Kafka's.
     pub fn is_limit(self) -> bool {
-        matches!(self, Self::MaxConnections | Self::MaxChannels | Self::MaxQueues)
+        matches!(self, Self::MaxConnections | Self::MaxChannels | Self::MaxQueues | Self::MaxDiskBytes)
     }
 }
 
@@ -166,6 +186,11 @@ impl Quotas {
 
     pub fn vhost_limit(&self, vhost: &str, key: QuotaKey) -> Option<u64> {
         self.get(&QuotaEntity::of_vhost(vhost), key).map(|thousandths| thousandths / QUOTA_UNIT)
+    }
+
+    /// The entities that have a disk quota, each with its limit in bytes.
+    pub fn disk_limits(&self) -> impl Iterator<Item = (&QuotaEntity, u64)> {
+        self.0.iter().filter_map(|(entity, values)| Some((entity, values.get(&QuotaKey::MaxDiskBytes)? / QUOTA_UNIT)))
     }
 
     fn first(&self, mut entities: impl Iterator<Item = QuotaEntity>, key: QuotaKey) -> Option<(QuotaEntity, u64)> {

@@ -3,9 +3,10 @@
 //! Invariant: the level of a released command never changes.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::Level::{self, V1, V3, V4, V5};
+use super::Level::{self, V1, V3, V4, V5, V6};
 use crate::command::Tag;
 use crate::controller::features::{SHARE_VERSION, TRANSACTION_VERSION};
+use crate::controller::quotas::{QuotaChange, QuotaKey};
 use crate::controller::security::SecurityChange;
 use crate::controller::topology::{AppliesTo, Origin, Policy, TopologyChange};
 use crate::controller::{self, ConfigResource, Operate, OperationKind, Placing, Wanted};
@@ -57,12 +58,29 @@ impl controller::Command {
             Self::Begin(_) => V1,
             Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
             Self::SwitchStreams(_) => V4,
-            Self::SetArchive(_) | Self::SetQuotas(_) => V5,
+            Self::SetArchive(_) => V5,
+            Self::SetQuotas(changes) => highest(changes.0.iter().map(QuotaChange::level)).max(V5),
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),
             Self::Place { what, .. } => what.level(),
             Self::Operate(operate) => operate.level(),
             Self::Topology(command) => command.change.level(),
+        }
+    }
+}
+
+impl QuotaKey {
+    pub(crate) fn level(self) -> Level {
+        match self {
+            Self::ProducerByteRate
+            | Self::ConsumerByteRate
+            | Self::ControllerMutationRate
+            | Self::RequestPercentage
+            | Self::ConnectionCreationRate
+            | Self::MaxConnections
+            | Self::MaxChannels
+            | Self::MaxQueues => V5,
+            Self::MaxDiskBytes => V6,
         }
     }
 }

@@ -12,15 +12,22 @@ use utoipa::ToSchema;
 
 use super::problem::{InBody, Problem};
 
-/// The entity that quotas apply to. The keys are `user`, `client-id`, both of these, `ip`, or `vhost`. As in Kafka, a
-/// null name selects the default quota.
+/// The entity that quotas apply to. The keys are `user`, `client-id`, both of these, `ip`, `vhost`, or
+/// `topic-prefix`. As in Kafka, a null name selects the default quota.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
 pub struct EntityNames(BTreeMap<String, Option<String>>);
 
 impl EntityNames {
     pub fn of(entity: &QuotaEntity) -> Self {
         let vhost = entity.vhost.clone().map(QuotaName::Named);
-        let parts = [("user", &entity.user), ("client-id", &entity.client_id), ("ip", &entity.ip), ("vhost", &vhost)];
+        let prefix = entity.topic_prefix.clone().map(QuotaName::Named);
+        let parts = [
+            ("user", &entity.user),
+            ("client-id", &entity.client_id),
+            ("ip", &entity.ip),
+            ("vhost", &vhost),
+            ("topic-prefix", &prefix),
+        ];
         let names = parts.into_iter().filter_map(|(kind, name)| match name.as_ref()? {
             QuotaName::Named(name) => Some((kind.to_owned(), Some(name.clone()))),
             QuotaName::Default => Some((kind.to_owned(), None)),
@@ -29,7 +36,7 @@ impl EntityNames {
     }
 
     /// # Errors
-    /// A part is of no known kind, or is a virtual host without a name.
+    /// A part is of no known kind, or is a virtual host or a topic prefix without a name.
     pub fn entity(&self) -> Result<QuotaEntity, String> {
         let mut entity = QuotaEntity::default();
         for (kind, name) in &self.0 {
@@ -39,7 +46,12 @@ impl EntityNames {
                 "client-id" => entity.client_id = part,
                 "ip" => entity.ip = part,
                 "vhost" => entity.vhost = Some(name.clone().ok_or("a vhost quota requires a vhost name")?),
-                _ => return Err(format!("unknown entity type '{kind:.80}': use user, client-id, ip or vhost")),
+                "topic-prefix" => entity.topic_prefix = Some(name.clone().ok_or("a topic prefix cannot be null")?),
+                _ => {
+                    return Err(format!(
+                        "unknown entity type '{kind:.80}': use user, client-id, ip, vhost or topic-prefix"
+                    ));
+                }
             }
         }
         Ok(entity)
@@ -54,12 +66,16 @@ pub struct QuotaEntry {
     pub entity: EntityNames,
     /// The values by key, such as `producer_byte_rate` in bytes per second, or `max-connections`.
     pub quotas: BTreeMap<String, f64>,
+    /// The bytes that count toward `max-disk-bytes`. Present only in the list of quotas, and only if the entity has
+    /// that quota and its usage is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_used_bytes: Option<u64>,
 }
 
 impl QuotaEntry {
     fn of(entity: &QuotaEntity, values: &QuotaValues) -> Self {
         let quotas = values.iter().map(|(key, value)| (key.name().to_owned(), quota_value(*value)));
-        Self { entity: EntityNames::of(entity), quotas: quotas.collect() }
+        Self { entity: EntityNames::of(entity), quotas: quotas.collect(), disk_used_bytes: None }
     }
 }
 
@@ -83,7 +99,11 @@ pub async fn list(
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<QuotaEntry>>, Problem> {
     let quotas = rooms.cluster.quotas(&caller)?;
-    Ok(Json(quotas.iter().map(|(entity, values)| QuotaEntry::of(entity, values)).collect()))
+    let entries = quotas.iter().map(|(entity, values)| QuotaEntry {
+        disk_used_bytes: rooms.disk_quotas().used_bytes(entity),
+        ..QuotaEntry::of(entity, values)
+    });
+    Ok(Json(entries.collect()))
 }
 
 /// Sets quotas of an entity; omitted quotas do not change
@@ -100,7 +120,7 @@ pub async fn set(
     let entity = wanted.entity.entity().map_err(Problem::unprocessable)?;
     let change = QuotaChange::new(entity, wanted.quotas.iter().map(|(key, value)| (key.as_str(), Some(*value))))?;
     rooms.cluster.change_quota(&caller, change).await?;
-    Ok(Json(wanted))
+    Ok(Json(QuotaEntry { disk_used_bytes: None, ..wanted }))
 }
 
 /// Removes quotas of an entity
@@ -117,7 +137,7 @@ pub async fn remove(
 ) -> Result<Json<QuotaEntry>, Problem> {
     let entity = entity.entity().map_err(Problem::unprocessable)?;
     let change = if keys.is_empty() {
-        QuotaChange::removal(entity)?
+        QuotaChange::removal(entity, &rooms.image())?
     } else {
         QuotaChange::new(entity, keys.iter().map(|key| (key.as_str(), None)))?
     };

@@ -1,10 +1,13 @@
 //! Sends connection.blocked and unblocked on disk alarms, only to connections that have published.
+//! A connection that waits for a disk quota gets the same notifications.
 
 use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use node_core::base::DiskQuotaReached;
 use node_core::cluster::RegisteredConnection;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use wire::amqp::method::{Method, basic, connection};
 use wire::amqp::{Frame, Kind, ShortStr};
@@ -21,11 +24,20 @@ pub struct Alarm<'a> {
     is_wanted: bool,
     publishes: AtomicBool,
     is_told: AtomicBool,
+    /// The disk quota that the connection waits for.
+    quota: Mutex<Option<DiskQuotaReached>>,
 }
 
 impl<'a> Alarm<'a> {
     pub fn new(output: &'a Output, disks_low: &'a watch::Receiver<bool>, is_wanted: bool) -> Self {
-        Self { output, disks_low, is_wanted, publishes: AtomicBool::new(false), is_told: AtomicBool::new(false) }
+        Self {
+            output,
+            disks_low,
+            is_wanted,
+            publishes: AtomicBool::new(false),
+            is_told: AtomicBool::new(false),
+            quota: Mutex::default(),
+        }
     }
 
     /// Notes the connection's first publish, and then reports a disk alarm if one is active.
@@ -47,13 +59,22 @@ impl<'a> Alarm<'a> {
         std::future::pending().await
     }
 
+    /// Reports the start or the end of a wait for a disk quota.
+    pub fn set_quota(&self, reached: Option<DiskQuotaReached>, registered: &RegisteredConnection) {
+        registered.set_waits_for_disk_quota(reached.is_some());
+        *self.quota.lock() = reached;
+        self.tell();
+    }
+
     fn tell(&self) {
-        let are_low = *self.disks_low.borrow();
-        if !self.is_wanted || !self.publishes.load(Relaxed) || self.is_told.swap(are_low, Relaxed) == are_low {
+        let quota = self.quota.lock().as_ref().map(ToString::to_string);
+        let is_blocked = quota.is_some() || *self.disks_low.borrow();
+        if !self.is_wanted || !self.publishes.load(Relaxed) || self.is_told.swap(is_blocked, Relaxed) == is_blocked {
             return;
         }
-        if are_low {
-            self.output.put_method(0, connection::Blocked { reason: ShortStr::shortened("the disk is full") });
+        if is_blocked {
+            let reason = ShortStr::shortened(quota.as_deref().unwrap_or("the disk is full"));
+            self.output.put_method(0, connection::Blocked { reason });
         } else {
             self.output.put_method(0, connection::Unblocked {});
         }

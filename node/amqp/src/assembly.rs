@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use node_core::listening::{ConnectionBudget, RequestPermit};
-use node_core::queues::publication::BODY_BYTES_MAX;
+use node_core::queues::publication::{BODY_BYTES_MAX, PublishEnvelope};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use wire::amqp::method::basic;
 use wire::amqp::{ContentHeader, Frame, Kind, Method, RawProperties};
 
 use super::failure::{Failure, Result, failure};
@@ -142,6 +143,16 @@ impl Assembly {
         Ok(Self::Body(Box::new(Body { method, header, held, whole, joined, came_bytes: 0, time_left })))
     }
 
+    /// The envelope of the publish that the content header `frame` continues, if both are valid.
+    pub fn envelope(&self, frame: &Frame) -> Option<PublishEnvelope> {
+        let Self::Method(Method::Basic(basic::Method::Publish(publish))) = self else { return None };
+        Some(PublishEnvelope {
+            exchange: publish.exchange.clone(),
+            routing_key: publish.routing_key.clone(),
+            properties: ContentHeader::decode(frame.payload.clone()).ok()?.properties,
+        })
+    }
+
     /// Counts a time in which the connection was reading. Returns whether the rest of a body should have come before.
     pub fn is_late_after(&mut self, reading: Duration) -> bool {
         let Self::Body(body) = self else { return false };
@@ -193,7 +204,6 @@ impl Body {
 
 #[cfg(test)]
 mod tests {
-    use wire::amqp::method::basic;
     use wire::amqp::{Properties, frame};
 
     use super::*;

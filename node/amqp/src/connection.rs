@@ -146,6 +146,8 @@ async fn live(
 struct Slot {
     commands: mpsc::Sender<Command>,
     assembly: Assembly,
+    /// The channel uses confirms or transactions, so its client notices a rejected publish.
+    notices_rejections: bool,
 }
 
 struct Connection<'a> {
@@ -230,6 +232,9 @@ impl Connection<'_> {
                 frame = intake.frame(self.input, &self.session) => match frame {
                     Ok(frame) => {
                         alarm.see(&frame, &self.registered);
+                        if frame.kind == Kind::Header && self.session.rooms().disk_quotas().is_any_reached() {
+                            Box::pin(self.wait_for_disk_quota(&frame, &mut intake, alarm)).await;
+                        }
                         self.take(frame).await
                     }
                     Err(error) => Err(error.into()),
@@ -239,6 +244,20 @@ impl Connection<'_> {
                 return end;
             }
         }
+    }
+
+    /// Blocks this connection at the content header of a publish without confirms, while a disk quota of the message's
+    /// queues is reached. The message has taken no memory from the node's budget yet, so no other client waits for it.
+    async fn wait_for_disk_quota(&mut self, header: &Frame, intake: &mut Intake, alarm: &Alarm<'_>) {
+        let slot = self.channels.get(&header.channel).filter(|slot| !slot.notices_rejections);
+        let Some(envelope) = slot.and_then(|slot| slot.assembly.envelope(header)) else { return };
+        let session = &self.session;
+        let check = || envelope.check_disk_quotas(&session.rooms().queues, &session.caller, &session.vhost);
+        let Err(reached) = check() else { return };
+
+        alarm.set_quota(Some(reached), &self.registered);
+        intake.block(self.input, session, &|| check().is_err()).await;
+        alarm.set_quota(None, &self.registered);
     }
 
     fn check_deadlines(&mut self) -> Result<(), End> {
@@ -262,6 +281,7 @@ impl Connection<'_> {
         let received = self.input.received();
         let Some(command) = slot.assembly.take(frame, received, &mut self.memory).await? else { return Ok(()) };
         self.memory.transacts |= matches!(command.method, Method::Tx(_));
+        slot.notices_rejections |= matches!(command.method, Method::Confirm(_) | Method::Tx(_));
         let is_last = match &command.method {
             Method::Channel(channel::Method::Open(_)) => {
                 return Err(failure!(ChannelError, "second 'channel.open' seen").of(command.method.id()).into());
@@ -300,7 +320,7 @@ impl Connection<'_> {
         if let Entry::Vacant(entry) = self.channels.entry(number) {
             let listed = self.registered.list_channel(&self.session.caller, number);
             let listed = listed.map_err(|reached| failure!(NotAllowed, "{reached}").of(id))?;
-            entry.insert(Slot { commands, assembly: Assembly::default() });
+            entry.insert(Slot { commands, assembly: Assembly::default(), notices_rejections: false });
             self.tasks.spawn(Channel::new(number, self.session.clone(), inbox, listed).run());
         }
         Ok(())

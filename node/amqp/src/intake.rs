@@ -83,6 +83,29 @@ impl Intake {
         next_frame(input, &session.output).await
     }
 
+    /// Handles no frames while `is_blocked`, but keeps the connection and its deliveries alive. Also returns if the
+    /// client has gone, so that the publishes that were read ahead are stored.
+    pub async fn block<R: AsyncRead + Unpin>(
+        &mut self,
+        input: &mut Input<R>,
+        session: &Session,
+        is_blocked: &(dyn Fn() -> bool + Sync),
+    ) {
+        let began = Instant::now();
+        while is_blocked() {
+            session.acknowledgers.set_delay(AnswerDelay::Long);
+            if input.is_full() {
+                input.lives();
+                session.output.buffer.probe(began.elapsed(), frame::put_heartbeat);
+            }
+            if timeout_at(Instant::now() + WAIT_STEP, input.end()).await.is_ok() {
+                break;
+            }
+        }
+        session.acknowledgers.set_delay(AnswerDelay::Short);
+        self.delayed_until = Some(Instant::now() + 2 * WAIT_STEP);
+    }
+
     /// Returns false if the client has gone: the publishes that were read ahead then pass, and stay as a debt.
     async fn wait<R: AsyncRead + Unpin>(&mut self, rate: Rate, input: &mut Input<R>, session: &Session) -> bool {
         loop {

@@ -1,12 +1,12 @@
-//! `flotilla quota ...`: the rates and limits of users, client ids, addresses and virtual hosts.
+//! `flotilla quota ...`: the rates and limits of users, client ids, addresses, virtual hosts and topic prefixes.
 
 use std::process::ExitCode;
 
 use anyhow::{anyhow, ensure};
 use clap::{Args, Subcommand};
-use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaName};
+use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
 use node_admin::{EntityNames, QuotaEntry};
-use node_core::config::units::{kafka_setting, show_quota};
+use node_core::config::units::{kafka_setting, rounded_bytes, show_quota};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -27,12 +27,13 @@ pub enum Verb {
   flotilla quota set --for-user import producer_byte_rate=2MiB
   flotilla quota set --default-user max-connections=100
   flotilla quota set --default-ip connection_creation_rate=50
-  flotilla quota set --vhost shop max-queues=500")]
+  flotilla quota set --vhost shop max-queues=500
+  flotilla quota set --topic-prefix logs. max-disk-bytes=50GiB")]
     Set {
         #[command(flatten)]
         entity: Entity,
         /// Quotas to set. The rates per second are producer_byte_rate, consumer_byte_rate, controller_mutation_rate and
-        /// connection_creation_rate. The other limits are max-connections, max-channels and max-queues
+        /// connection_creation_rate. The other limits are max-connections, max-channels, max-queues and max-disk-bytes
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = argument)]
         quotas: Vec<(String, String)>,
     },
@@ -74,6 +75,9 @@ pub struct Entity {
     /// Apply to this virtual host
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
+    /// Apply to all topics whose names start with this prefix, together
+    #[arg(long, value_name = "PREFIX")]
+    topic_prefix: Option<String>,
 }
 
 impl From<Entity> for QuotaEntity {
@@ -86,6 +90,7 @@ impl From<Entity> for QuotaEntity {
             client_id: part(flags.client_id, flags.default_client_id),
             ip: part(flags.ip, flags.default_ip),
             vhost: flags.vhost,
+            topic_prefix: flags.topic_prefix,
         }
     }
 }
@@ -112,9 +117,17 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
 async fn list(address: &str, format: Format) -> anyhow::Result<()> {
     let entries: Vec<QuotaEntry> = read(&get(address, PATH).await?)?;
     let mut rows = Vec::new();
-    for QuotaEntry { entity, quotas } in &entries {
+    for QuotaEntry { entity, quotas, disk_used_bytes } in &entries {
         let entity = entity.entity().map_err(anyhow::Error::msg)?;
-        rows.extend(quotas.iter().map(|(key, value)| [entity.to_string(), key.clone(), show_quota(key, *value)]));
+        for (key, value) in quotas {
+            let limit = show_quota(key, *value);
+            let shown = match disk_used_bytes {
+                _ if key != QuotaKey::MaxDiskBytes.name() => limit,
+                Some(used) => format!("{limit} ({} used)", rounded_bytes(*used)),
+                None => format!("{limit} (usage unknown)"),
+            };
+            rows.push([entity.to_string(), key.clone(), shown]);
+        }
     }
     print(format, &entries, |_| table(["ENTITY", "KEY", "VALUE"], &rows))
 }
@@ -137,7 +150,8 @@ async fn set(address: &str, format: Format, entity: QuotaEntity, typed: Vec<(Str
     check(values.iter().map(|(key, value)| (key.as_str(), Some(*value))).collect())?;
 
     let shown = Vec::from_iter(values.iter().map(|(key, value)| format!("{key}={}", show_quota(key, *value))));
-    let wanted = QuotaEntry { entity: EntityNames::of(&entity), quotas: values.into_iter().collect() };
+    let wanted =
+        QuotaEntry { entity: EntityNames::of(&entity), quotas: values.into_iter().collect(), disk_used_bytes: None };
     let set: QuotaEntry = read(&put(address, PATH, &json!(wanted)).await?)?;
     print(format, &set, |_| format!("set {} for {entity}\n", shown.join(", ")))
 }

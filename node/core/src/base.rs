@@ -2,8 +2,10 @@
 //! disk's state. Every room dereferences to [`Base`]. Never knows a room.
 mod advice;
 mod ask;
+pub(crate) mod compression;
 mod context;
 mod current;
+mod disk_quotas;
 mod error;
 pub(crate) mod forwarding;
 mod image_checks;
@@ -29,6 +31,7 @@ use crate::tasks::Tasks;
 
 pub use ask::{AskError, Gathered};
 pub use context::Context;
+pub use disk_quotas::{DiskQuotaReached, DiskQuotaUsage, DiskQuotas};
 pub use error::{Error, Leader};
 pub(crate) use pace::Pace;
 pub use pattern::{Pattern, PatternError};
@@ -82,6 +85,7 @@ pub(crate) struct Conditions {
     disk_low: AtomicBool,
     /// The disk of another live node is nearly full.
     others_low: AtomicBool,
+    disk_quotas: DiskQuotas,
     stopping: AtomicBool,
     image_checks: image_checks::ImageChecks,
 }

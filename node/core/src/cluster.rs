@@ -69,6 +69,7 @@ pub use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, Use
 pub use crate::rpc::questions::{Channels, DiskContents, Member, NodeState, Quorum};
 pub use auto_create::random_topic_id;
 pub use channels::ListedChannel;
+pub use clients::BlockedConnections;
 pub use configs::{ConfigIntake, NotSet, Setting, SettingChanged, SettingsChange, unknown_setting};
 pub use connections::{CLIENT_NAME_BYTES_MAX, ClientScope, LimitReached, RegisteredConnection};
 pub use digests::Difference;

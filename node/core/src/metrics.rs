@@ -36,7 +36,7 @@ pub use self::channels::Channels;
 pub use self::compaction::Compaction;
 pub use self::consumers::{ConsumerLabel, ConsumerRow, Consumers};
 pub use self::cursors::{CursorLabel, CursorRow, Cursors};
-pub use self::health::{CertificateLabel, FindingLabel, Health, NodeLabel};
+pub use self::health::{CertificateLabel, DiskQuotaLabel, FindingLabel, Health, NodeLabel};
 pub use self::open_transactions::{LongTransactionLabel, OpenTransactions, TransactionRow};
 pub use self::queues::{QueueRow, Queues};
 pub use self::subjects::Subjects;
@@ -294,6 +294,8 @@ impl Collector for Store {
         };
         counter("cold_entries", "Log entries read from the store", &stats.cold_entries)?;
         counter("aside_bytes", "Bytes of old log entries read at low priority", &stats.aside_bytes)?;
+        counter("entry_bytes", "Bytes of log entries written, before compression", &stats.entry_bytes)?;
+        counter("compression_saved_bytes", "Written bytes saved by compression", &stats.compression_saved_bytes)?;
         counter("tail_entries", "Log entries read from the tail cache", &stats.tail_entries)?;
         let age = ConstGauge::new(stats.running_write_age().as_secs_f64());
         let help = "Age of the running write to the store, including its fsync, or 0 if no write is running";

@@ -52,6 +52,7 @@ pub use crate::delivery::{
 pub use crate::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use deletion::{DeleteIf, NotDeleted};
 pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words, stream_config};
+pub(crate) use history::tenants::reclaim_tenant_history;
 pub use history::{NotTrimmed, Trimmed};
 pub use operate::{NotSought, QueueChange};
 pub use peek::MessageReport;

@@ -125,6 +125,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         }
         Question::Quorum(group) => Answered::Quorum(cluster.quorum_here(group)?),
         Question::Sizes => Answered::Sizes(cluster.sizes_here()),
+        Question::TenantSizes => Answered::Sizes(cluster.tenant_sizes_here()),
         Question::Image(version) => {
             cluster.await_image_here(version).await?;
             Answered::Image

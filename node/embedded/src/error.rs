@@ -28,6 +28,7 @@ pub enum Error {
     #[error("the queue {0} does not exist any more: declare it again")]
     Missing(String),
     /// The queue stayed at its capacity. The message is not stored.
+    /// A queue whose disk quota is reached also counts as full.
     #[error("the queue is full, and the message is not stored")]
     Full,
     /// No answer came in time, or the disk is full. A message may or may not be stored.

@@ -255,6 +255,9 @@ impl<'a> Input<'a> {
         if self.held.is_none() {
             self.wait_for_quota().await;
         }
+        if !self.has_gone && publish::is_blocked(client, message) {
+            Box::pin(self.wait_for_disk_quota(message)).await;
+        }
         client.quota.throttle.spend(Rate::Produce, message.bytes());
 
         let published = match client.session.publish(message, client.options.echo) {
@@ -284,11 +287,21 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
+    async fn wait_for_disk_quota(&mut self, message: Message<'_>) {
+        let client = self.client;
+        // The wait may never end, so it must not hold budget that other tenants need.
+        self.held = None;
+        self.send_acks().await;
+        let is_blocked = || publish::is_blocked(client, message);
+        self.has_gone = !client.quota.pause(client.delivery().consumers(), &client.output, &is_blocked).await;
+    }
+
     async fn wait_for_quota(&mut self) {
         let client = self.client;
         if !self.has_gone && client.quota.is_in_debt(Rate::Produce) {
             self.send_acks().await;
-            self.has_gone = !Box::pin(client.quota.pause(client.delivery().consumers(), &client.output)).await;
+            self.has_gone =
+                !Box::pin(client.quota.pause(client.delivery().consumers(), &client.output, &|| false)).await;
         }
     }
 

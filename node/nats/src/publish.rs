@@ -26,13 +26,16 @@ pub fn store<'a>(
 ) -> BoxFuture<'a, ()> {
     let began = Instant::now();
     let stream = client.stream_of(&listening);
+    let inbox = inbox.filter(|_| !stream.config.no_ack);
     let storing = if held.is_spare && client.shared.is_majority_gone(listening.stream.group()) {
         client.shared.metrics().traffic.subjects.refused.inc();
         Err(Failure::unavailable("the message was not stored: the stream has had no quorum for 5 s"))
     } else {
-        storing(&stream, message).and_then(|storing| Ok(client.session.store(listening, message, storing)?))
+        storing(&stream, message).and_then(|storing| {
+            let storing = StoreOptions { is_unacknowledged: !sends_ack(&stream, message), ..storing };
+            Ok(client.session.store(listening, message, storing)?)
+        })
     };
-    let inbox = inbox.filter(|_| !stream.config.no_ack);
     if inbox.is_none() && storing.as_ref().is_err_and(|failure| failure.code == 403) {
         client.violate(message.subject);
     }
@@ -53,6 +56,15 @@ pub fn store<'a>(
         };
         client.answer_json(&inbox, &answer);
     })
+}
+
+/// Whether the message must wait for a disk quota, because its publisher would not learn of a rejection.
+pub fn is_blocked(client: &Client, message: Message<'_>) -> bool {
+    client.session.is_blocked_by_disk_quota(message, |listening| sends_ack(&client.stream_of(listening), message))
+}
+
+fn sends_ack(stream: &StreamConfig, message: Message<'_>) -> bool {
+    !message.reply.is_empty() && !stream.config.no_ack
 }
 
 fn storing(stream: &StreamConfig, message: Message<'_>) -> Result<StoreOptions> {

@@ -34,7 +34,7 @@ impl Quota {
 
     /// Whether nothing may be taken for the client: it has read too much, or its acknowledgements would not be read.
     pub fn holds_takes_back(&self) -> bool {
-        self.is_in_debt(Rate::Consume) || (self.limits_writes() && *self.is_paused.borrow())
+        self.is_in_debt(Rate::Consume) || *self.is_paused.borrow()
     }
 
     /// Waits for the end of the present pause, and not of later ones, or a busy publisher would never get a message.
@@ -47,7 +47,13 @@ impl Quota {
     }
 
     /// Waits until the client may publish, and keeps its leases meanwhile. Returns false if the client has gone.
-    pub async fn pause(&self, consumers: &ConsumerGateway, output: &WriteBuffer) -> bool {
+    /// The pause also lasts while `is_blocked` reports that a disk quota is reached.
+    pub async fn pause(
+        &self,
+        consumers: &ConsumerGateway,
+        output: &WriteBuffer,
+        is_blocked: &(dyn Fn() -> bool + Sync),
+    ) -> bool {
         let Self { throttle, leases, is_paused } = self;
         is_paused.send_replace(true);
         let began = Instant::now();
@@ -56,7 +62,7 @@ impl Quota {
             tokio::select! {
                 biased;
                 () = leases.due() => leases.renew(consumers).await,
-                () = throttle.wait(Rate::Produce) => break true,
+                () = throttle.wait(Rate::Produce), if !is_blocked() => break true,
                 () = sleep_until(probe_at) => {
                     let wait = began.elapsed() + throttle.debt(Rate::Produce);
                     if !output.probe(wait, |bytes| bytes.extend_from_slice(b"PING\r\n")) {

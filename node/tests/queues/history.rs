@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::config::RECLAIM_HISTORY;
+use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::topology::{Arguments, Queue};
 use node::access::{Caller, Permit};
 use node::queues::NotTrimmed;
@@ -190,4 +191,25 @@ async fn a_follower_reclaims_history_but_not_while_a_coordinator_is_away() {
         nodes[0].rooms().queues.trim(&Caller::owner(), &Permit::node(second.clone()), false).await,
         Err(NotTrimmed::GroupsUnknown)
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_quota_deletes_only_its_tenants_history_and_only_what_a_full_disk_could() {
+    let node = start().await;
+    let plain = purged(&node, "shop.plain", Arguments::default()).await;
+    let waiting = filled(&node, "shop.waiting", Arguments::default()).await;
+    let mut kept = Vec::new();
+    for name in ["shop.read", "shop.retained", "other"] {
+        kept.push(purged(&node, name, Arguments::default()).await);
+    }
+    set_config(&mut node.client().await, (2, "shop.retained"), &[("retention.bytes", "1000000000")]).await;
+    commit_on(&node, "shop.read").await;
+
+    let change = QuotaChange::new(QuotaEntity::of_topic_prefix("shop."), [("max-disk-bytes", Some(1.0))]).unwrap();
+    node.rooms().cluster.change_quota(&Caller::owner(), change).await.unwrap();
+    until_history_is_below(&node, &plain, 1).await;
+    for queue in &kept {
+        assert!(history(&node, queue).await > BYTES, "{}", queue.name);
+    }
+    assert_eq!(node.rooms().queues.delivery().queues().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
 }

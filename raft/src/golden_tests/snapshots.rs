@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use model::controller::annotations::Annotations;
 use model::controller::configs::ConfigChange;
 use model::controller::image::{Node, Settings, Snapshot, Topic};
+use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::retired::Retired;
 use model::controller::sections::{ArchiveSettings, Sections};
 use model::controller::topology::Origin;
@@ -237,6 +238,17 @@ fn quotas() {
     machine.apply(at, Command::SetQuotas(Named(quota_changes())), &mut Out::default());
     let sections = Sections { quotas: machine.image().quotas().clone(), ..Sections::default() };
     check("5/quotas", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
+fn disk_quotas() {
+    let changes = [QuotaEntity::of_vhost("/"), QuotaEntity::of_topic_prefix("shop.")]
+        .map(|entity| QuotaChange::new(entity, [("max-disk-bytes", Some(1e12))]).unwrap());
+    let mut machine = ControllerMachine::new();
+    let at = At { index: 1, term: 1, leader_ts: 0 };
+    machine.apply(at, Command::SetQuotas(Named(changes.to_vec())), &mut Out::default());
+    let sections = Sections { quotas: machine.image().quotas().clone(), ..Sections::default() };
+    check("6/disk-quotas", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
 }
 
 #[test]

@@ -17,7 +17,11 @@ const FASTEST_CLOCK: f64 = 1.05;
 pub fn look(at: Duration, views: &[View], history: &mut History) {
     let since = &mut history.streams.quotas.since;
     for view in views {
-        if view.rooms.as_ref().is_some_and(|rooms| !rooms.image().quotas().is_empty()) {
+        if view
+            .rooms
+            .as_ref()
+            .is_some_and(|rooms| rooms.image().quotas().iter().any(|(entity, _)| entity.client_id.is_some()))
+        {
             since.entry(view.node).or_insert(at);
         } else {
             since.remove(&view.node);

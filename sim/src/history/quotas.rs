@@ -32,6 +32,19 @@ pub struct Quotas {
     pub transfers: BTreeMap<Meter, Vec<Range<Duration>>>,
     /// The clients that did not finish, by their door, each with the confirmed messages that it has not read.
     pub unfinished: BTreeMap<&'static str, BTreeSet<usize>>,
+    pub disk: DiskQuota,
+}
+
+/// What the clients of the workload `disk-quota` have seen.
+#[derive(Default)]
+pub struct DiskQuota {
+    /// The messages that were confirmed, or whose channel was closed in order.
+    pub accepted: BTreeSet<usize>,
+    pub consumed: BTreeSet<usize>,
+    /// The nodes that kept confirming the tenant's messages after healing, although its quota was reached.
+    pub too_lenient: Vec<u32>,
+    /// The nodes that kept rejecting the messages of another tenant after healing.
+    pub too_strict: Vec<u32>,
 }
 
 impl Quotas {

@@ -164,6 +164,7 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         ProofUnchecked | AllowedOnceIsAllowed | RemovedDenyStays => Recipe::new(&[Logins], &[]),
         GrantOpensStream => Recipe::new(&[Logins, Grants], &[]),
         StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
+        DiskQuotaDrops => Recipe::new(&[DiskQuota], &[]),
         MeterPerConnection => Recipe::new(&[Quotas], &[]),
         ForkUnnoticed => Recipe::new(&[], &[]),
         PointBeforePack | LastGenerationPruned | PointBuildsOnUnapplied => Recipe::new(&[Log, Archive], &[]),

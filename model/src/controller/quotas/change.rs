@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{QUOTA_UNIT, QuotaEntity, QuotaKey, QuotaName, quota_value};
-use crate::controller::{Code, Error};
+use crate::controller::{Code, Error, Image};
+use crate::level::Level;
 use crate::limits::NAME_BYTES_MAX;
 
 /// Keys that are left out stay as they are.
@@ -44,13 +45,22 @@ impl QuotaChange {
         Ok(Self { entity, values })
     }
 
-    /// Removes every key of the entity.
+    /// Removes every key of the entity. Keys that `image` cannot hold yet are left out, so that the removal works
+    /// before an upgrade is finalized.
     ///
     /// # Errors
     /// As [`Self::new`].
-    pub fn removal(entity: QuotaEntity) -> Result<Self, Error> {
+    pub fn removal(entity: QuotaEntity, image: &Image) -> Result<Self, Error> {
         let entity = entity.checked()?;
-        Ok(Self { values: entity.keys().map(|key| (key, None)).collect(), entity })
+        let is_storable = |key: &QuotaKey| key.level() == Level::V5 || image.require(key.level()).is_ok();
+        let values = entity.keys().filter(is_storable).map(|key| (key, None)).collect();
+        Ok(Self { entity, values })
+    }
+
+    /// The storage level that the change needs. An older build cannot decode a newer key, even in a removal.
+    pub(crate) fn level(&self) -> Level {
+        let of_entity = if self.entity.topic_prefix.is_some() { Level::V6 } else { Level::V5 };
+        self.values.keys().map(|key| key.level()).fold(of_entity, Level::max)
     }
 
     /// The entity as the table has it.
@@ -77,20 +87,26 @@ impl fmt::Display for QuotaChange {
 impl QuotaEntity {
     /// Spells an address as the listeners do.
     fn checked(mut self) -> Result<Self, Error> {
-        let kinds = [self.user.is_some() || self.client_id.is_some(), self.ip.is_some(), self.vhost.is_some()];
+        let kinds = [
+            self.user.is_some() || self.client_id.is_some(),
+            self.ip.is_some(),
+            self.vhost.is_some(),
+            self.topic_prefix.is_some(),
+        ];
         if kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
             return Err(invalid(
                 "a quota must apply to exactly one of: a user, a client id, a user with a client id, an IP address, \
-                 or a virtual host",
+                 a virtual host, or a topic prefix",
             ));
         }
         let names = [&self.user, &self.client_id].into_iter().filter_map(|name| match name {
             Some(QuotaName::Named(name)) => Some(name),
             Some(QuotaName::Default) | None => None,
         });
-        if names.chain(&self.vhost).any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+        if names.chain(&self.vhost).chain(&self.topic_prefix).any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX)
+        {
             return Err(invalid(format!(
-                "the user, client id or virtual host name in a quota must be 1 to {NAME_BYTES_MAX} bytes long"
+                "the user, client id, virtual host or topic prefix in a quota must be 1 to {NAME_BYTES_MAX} bytes long"
             )));
         }
         if let Some(QuotaName::Named(ip)) = &mut self.ip {
@@ -115,6 +131,7 @@ impl QuotaEntity {
             QuotaKey::MaxConnections => is_user_alone || self.vhost.is_some(),
             QuotaKey::MaxChannels => is_user_alone,
             QuotaKey::MaxQueues => self.vhost.is_some(),
+            QuotaKey::MaxDiskBytes => self.vhost.is_some() || self.topic_prefix.is_some(),
         }
     }
 }

@@ -2,7 +2,8 @@
 use super::QuotaKey::{MaxChannels, ProducerByteRate};
 use super::*;
 use crate::controller::security::{SecurityChange, UserChange};
-use crate::controller::{Code, Error, Image};
+use crate::controller::{Code, Command, Error, Image};
+use crate::level::Level;
 use crate::limits::QUOTAS_MAX;
 
 fn change(entity: &QuotaEntity, key: &str, value: f64) -> Result<QuotaChange, Error> {
@@ -25,6 +26,9 @@ fn bad_entities_keys_and_values_are_refused() {
     refused.extend([
         change(&ann, "speed", 1.0),
         change(&ann, "max-queues", 1.0),
+        change(&ann, "max-disk-bytes", 1.0),
+        change(&QuotaEntity::of_topic_prefix(""), "max-disk-bytes", 1.0),
+        change(&QuotaEntity::of_topic_prefix("shop."), "max-queues", 1.0),
         change(&ann, "max-channels", f64::NAN),
         change(&ann, "controller_mutation_rate", 0.0001),
         change(&QuotaEntity::of_user(""), "producer_byte_rate", 1.0),
@@ -66,7 +70,8 @@ fn entries_hold_in_kafkas_order() {
 
     for entity in order {
         assert_eq!(image.quotas().of_client("ann", "app", ProducerByteRate), Some((entity.clone(), 1_000)));
-        image.set_quotas(vec![QuotaChange::removal(entity).unwrap()]);
+        let removal = QuotaChange::removal(entity, &image).unwrap();
+        image.set_quotas(vec![removal]);
     }
     assert!(image.quotas().is_empty());
 }
@@ -88,4 +93,18 @@ fn limits_end_with_their_user_and_rates_stay() {
     let put = SecurityChange::PutUser(UserChange { name: "ann".to_owned(), ..UserChange::default() });
     assert_eq!(image.secure(vec![put, SecurityChange::RemoveUser("ann".to_owned())]), [Ok(()), Ok(())]);
     assert_eq!([MaxChannels, ProducerByteRate].map(|key| image.quotas().get(&ann, key)), [None, Some(1_000)]);
+}
+
+#[test]
+fn only_a_change_that_names_a_disk_quota_needs_level_6() {
+    let level =
+        |change: Result<QuotaChange, Error>| Command::SetQuotas(crate::named::Named(vec![change.unwrap()])).level();
+    let shop = QuotaEntity::of_vhost("shop");
+    assert_eq!(level(change(&shop, "max-queues", 1.0)), Level::V5);
+    assert_eq!(level(change(&shop, "max-disk-bytes", 1.0)), Level::V6);
+    assert_eq!(level(change(&shop, "max-disk-bytes", -1.0)), Level::V6);
+
+    let unfinalized = Image::default();
+    assert_eq!(level(QuotaChange::removal(shop, &unfinalized)), Level::V5);
+    assert_eq!(level(QuotaChange::removal(QuotaEntity::of_topic_prefix("shop."), &unfinalized)), Level::V6);
 }

@@ -1,13 +1,11 @@
 //! AMQP connections of all nodes: listed, and ended.
 
-use std::collections::BTreeSet;
-
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
 use node_core::access::Caller;
 use node_core::base::Gathered;
-use node_core::cluster::ConnectionReport;
+use node_core::cluster::{BlockedConnections, ConnectionReport};
 use node_core::rooms::Rooms;
 use serde_json::{Value, json};
 
@@ -73,13 +71,13 @@ fn reason(headers: &HeaderMap) -> &str {
     headers.get("x-reason").and_then(|why| why.to_str().ok()).unwrap_or("closed by an operator")
 }
 
-fn view(connection: &ConnectionReport, blocked: Option<&BTreeSet<String>>) -> Value {
+fn view(connection: &ConnectionReport, blocked: Option<&BlockedConnections>) -> Value {
     let ConnectionReport { name, node, user, vhost, peer_host, peer_port, host, port, connected_ms, client, channels } =
         connection;
     let state = match blocked {
-        None => "running",
-        Some(blocked) if blocked.contains(name) => "blocked",
-        Some(_) => "blocking",
+        Some(blocked) if blocked.names.contains(name) => "blocked",
+        Some(blocked) if blocked.is_alarm => "blocking",
+        _ => "running",
     };
     json!({
         "name": name, "node": node_name(*node), "user": user, "vhost": vhost, "peer_host": peer_host, "peer_port": peer_port,

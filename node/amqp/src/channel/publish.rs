@@ -86,13 +86,15 @@ impl Channel {
         transaction.publish(publishing, self.session.rooms().config()).map(|()| None)
     }
 
-    /// Sends none unless all can be routed and are allowed.
+    /// Sends none unless all can be routed, are allowed, and are within their disk quotas.
     pub(super) async fn route_and_send(&mut self, all: Vec<Publishing>) -> Result<()> {
         // A transaction is routed by the bindings at its commit.
         let committed = Instant::now();
         let mut routed = Vec::with_capacity(all.len());
         for Publishing { publication, terms } in all {
-            routed.push((publication.route_as_of(committed).await?, terms));
+            let routing = publication.route_as_of(committed).await?;
+            routing.check_disk_quotas().map_err(|reached| failure!(PreconditionFailed, "{reached}"))?;
+            routed.push((routing, terms));
         }
         routed.into_iter().for_each(|(routing, terms)| self.send(routing, terms));
         Ok(())

@@ -1,11 +1,10 @@
 //! The client connections of all nodes and protocols, and AMQP's channels and consumers.
 
-use std::collections::BTreeSet;
-
 use maud::{Markup, html};
 use model::controller::quotas::{Quotas, quota_value};
 use node_core::cluster::{
-    ChannelReport, Channels, ClientReport, ClientScope, ClientTraffic, ConnectionReport, UserTraffic,
+    BlockedConnections, ChannelReport, Channels, ClientReport, ClientScope, ClientTraffic, ConnectionReport,
+    UserTraffic,
 };
 use node_core::config::units::show_quota;
 
@@ -261,12 +260,12 @@ fn throttled(client: &ClientReport) -> String {
 }
 
 /// Tone and word. `blocked` holds the AMQP publishers during a disk alarm.
-fn state(client: &ClientReport, blocked: Option<&BTreeSet<String>>) -> (&'static str, &'static str) {
+fn state(client: &ClientReport, blocked: Option<&BlockedConnections>) -> (&'static str, &'static str) {
     match blocked.filter(|_| client.is_open_amqp()) {
         None if client.connection.user.is_empty() => ("plain", "opening"),
-        None => ("good", "running"),
-        Some(blocked) if blocked.contains(&client.connection.name) => ("bad", "blocked"),
-        Some(_) => ("warn", "blocking"),
+        Some(blocked) if blocked.names.contains(&client.connection.name) => ("bad", "blocked"),
+        Some(blocked) if blocked.is_alarm => ("warn", "blocking"),
+        _ => ("good", "running"),
     }
 }
 

@@ -57,6 +57,8 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("consumer_behind", _) => "consumers are behind",
         ("consumer_paused", _) => "consumers are paused and behind",
         ("dead_letters", _) => "queues contain dead letters",
+        ("disk_quota_low", _) => "disk quotas are nearly reached",
+        ("disk_quota_reached", _) => "disk quotas are reached",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",
         ("long_transaction", _) => "long-running transactions are blocking consumers",
@@ -118,6 +120,7 @@ fn finding(finding: &Finding) -> Words {
         Finding::NodeUnready { .. } | Finding::Leaderless { .. } | Finding::UnderReplicated { .. } => {
             button("rafts?only=unwell", "Show partitions")
         }
+        Finding::DiskQuotaReached { .. } | Finding::DiskQuotaLow { .. } => button("vhosts", "Show disk quotas"),
         Finding::DiskLow { .. } => button("topics?sort=-Size", "Show topics"),
         Finding::TwoReplicas { .. } | Finding::OneReplica { .. } => button("topics?sort=Replicas", "Show topics"),
         Finding::LongTransaction { .. } => button("transactions?sort=-Age", "Show transactions"),

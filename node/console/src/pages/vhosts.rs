@@ -1,4 +1,4 @@
-//! Virtual hosts and their policies.
+//! Virtual hosts, their policies, and disk quotas.
 
 use maud::{Markup, html};
 use model::controller::topology::DEFAULT_VHOST;
@@ -8,8 +8,8 @@ use crate::frame::{Page, counts_by_section};
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::settings::{self, argument};
-use crate::text::{count, url};
-use crate::widgets::{button, filter, narrowed, numbers};
+use crate::text::{bytes, count, known, url};
+use crate::widgets::{badge, button, card, filter, narrowed, numbers, paged, table};
 
 pub fn list(request: &Request) -> Page {
     let image = request.rooms.image();
@@ -47,8 +47,33 @@ pub fn list(request: &Request) -> Page {
         "vhosts",
         "Virtual hosts",
         controls,
-        html! { div.card { (listing.table("No virtual hosts found.", rows)) } },
+        html! { div.card { (listing.table("No virtual hosts found.", rows)) } (disk_quotas(request)) },
     )
+}
+
+/// The disk quotas of virtual hosts and topic prefixes, if there are any and the caller may list them.
+fn disk_quotas(request: &Request) -> Markup {
+    if request.rooms.image().quotas().disk_limits().next().is_none() {
+        return html! {};
+    }
+    let Ok(quotas) = request.rooms.cluster.quotas(&request.caller) else { return html! {} };
+    let matches = request.filter();
+    let limits: Vec<_> = quotas.disk_limits().filter(|(tenant, _)| matches(&tenant.to_string())).collect();
+
+    let (shown, pager) = paged(request, "quotas", limits.len());
+    let rows = html! {
+        @for (tenant, limit) in &limits[shown] {
+            @let used = request.rooms.disk_quotas().used_bytes(tenant);
+            tr {
+                td.name {
+                    (tenant.to_string())
+                    @if used.is_some_and(|used| used >= *limit) { " " (badge("bad", "reached")) }
+                }
+                (numbers(&[known(used.map(bytes)), bytes(*limit)]))
+            }
+        }
+    };
+    card("Disk quotas", html! { (table(&["Applies to", "#Used", "#Limit"], "No disk quotas found.", rows)) (pager) })
 }
 
 pub fn policies(request: &Request) -> Page {

@@ -27,6 +27,12 @@ impl ClusterAdmin {
     }
 }
 
+pub struct BlockedConnections {
+    pub names: BTreeSet<String>,
+    /// A disk alarm is active, so any other connection is blocked as soon as it publishes.
+    pub is_alarm: bool,
+}
+
 impl Cluster {
     /// The connections of all nodes, by name.
     pub async fn gather_clients(&self, scope: ClientScope) -> Gathered<ClientReport> {
@@ -72,12 +78,14 @@ impl Cluster {
         Gathered { rows, lacks }
     }
 
-    /// The names of the connections that a disk alarm blocks, because they have published; `None` without an alarm.
-    pub async fn blocked_connections(&self) -> Option<BTreeSet<String>> {
-        if self.disk_alarms().is_empty() {
+    /// The AMQP connections that a disk alarm or a disk quota blocks; `None` if neither is in effect.
+    pub async fn blocked_connections(&self) -> Option<BlockedConnections> {
+        let is_alarm = !self.disk_alarms().is_empty();
+        if !is_alarm && !self.disk_quotas().is_any_reached() {
             return None;
         }
-        Some(self.ask_all(requests::Publishers {}).await.into_iter().flatten().collect())
+        let names = self.ask_all(requests::Publishers {}).await.into_iter().flatten().collect();
+        Some(BlockedConnections { names, is_alarm })
     }
 
     /// Says whose clients are missing from a list, unless all nodes have answered.

@@ -46,6 +46,7 @@ struct Open {
     report: ClientReport,
     channels: ChannelList,
     has_published: bool,
+    waits_for_disk_quota: bool,
     meter: Arc<ByteMeter>,
     throttle: Throttle,
     tally: Tally,
@@ -226,6 +227,11 @@ impl RegisteredConnection {
         self.with(|open| open.has_published = true);
     }
 
+    /// Records whether a disk quota blocks the connection.
+    pub fn set_waits_for_disk_quota(&self, waits: bool) {
+        self.with(|open| open.waits_for_disk_quota = waits);
+    }
+
     /// Waits until the node closes the connection, and returns the reason. From this call on the door ends the
     /// connection itself; without the call the listener drops it. Call it once.
     pub fn closed(&self) -> impl Future<Output = String> + use<> {
@@ -300,6 +306,7 @@ impl Cluster {
             report,
             channels,
             has_published: false,
+            waits_for_disk_quota: false,
             tally: Tally::new(meter.clone(), throttle.clone()),
             meter,
             throttle: throttle.clone(),
@@ -343,8 +350,10 @@ impl Cluster {
     }
 
     pub(crate) fn publishers_here(&self) -> Vec<String> {
+        let is_alarm = !self.disk_alarms().is_empty();
         let open = self.0.connections.open.lock();
-        open.values().filter(|open| open.has_published).map(|open| open.report.connection.name.clone()).collect()
+        let blocked = open.values().filter(|open| open.waits_for_disk_quota || (is_alarm && open.has_published));
+        blocked.map(|open| open.report.connection.name.clone()).collect()
     }
 
     pub(crate) fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {

@@ -51,6 +51,9 @@ pub enum PublishError {
     /// does, gets this error.
     #[error(transparent)]
     Id(model::stream::IdRefusal),
+    /// The message was not sent to the queue.
+    #[error(transparent)]
+    DiskQuota(crate::base::DiskQuotaReached),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -71,6 +71,7 @@ fn questions() {
                 Question::Archiver(Named(ArchiveQuestion::BeginRound));
             Backup: Question::Backup(1 << 40, Named(BackupStep::Resume));
             DiskContents: Question::DiskContents;
+            TenantSizes: Question::TenantSizes;
         });
     });
 }

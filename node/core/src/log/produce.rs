@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::controller::{Image, Topic};
 use model::{GroupId, PartitionIndex};
 use wire::compression::Compression;
-use wire::kafka::batch::{BatchBuilder, BatchHeader};
+use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader};
 use wire::kafka::partitioner::partition_of_key;
 
 use super::admission::{BatchValidator, InvalidBatch};
@@ -15,6 +15,7 @@ use super::rules::Rules;
 use super::{AppendRequest, Log};
 use crate::access::{Caller, Permit, Write};
 use crate::base::{AskError, Error, PartitionRef};
+use crate::message::BATCH_BYTES_MAX;
 use crate::rpc::requests::{Append, Request};
 
 /// A single record travels to its leader in a question between nodes, which has at most 64 KiB.
@@ -87,6 +88,7 @@ impl Log {
         if BatchHeader::parse(&batch).is_ok_and(|header| header.is_transactional()) {
             image.check_transactional(&topic).map_err(InvalidBatch::Kind)?;
         }
+        check_quota(self, &topic, rules, &batch)?;
         Ok(AppendRequest { partition, batches: vec![batch], begin: None, timeout })
     }
 
@@ -111,6 +113,7 @@ impl Log {
         rules.bytes_max = rules.bytes_max.min(RECORD_BYTES_MAX);
         let only_user_id = self.0.access.only_user_id(record.writer);
         let batch = BatchValidator::new(now_ms, batch.len()).check(batch, rules, only_user_id)?;
+        check_quota(self, topic, rules, &batch)?;
         Ok(AdmittedRecord { log: self.clone(), partition, group, batch })
     }
 
@@ -148,6 +151,22 @@ impl AdmittedRecord {
     pub async fn send(self) -> Result<i64, AskError> {
         self.log.ask_leader(self.group, Append { log: self.group, batch: self.batch.into() }).await
     }
+}
+
+/// Rejects a batch for a topic whose disk quota is reached, with the same retriable error as a full disk. Tombstones
+/// pass, because they are the only way to delete from a compacted topic.
+fn check_quota(log: &Log, topic: &Topic, rules: Rules, batch: &Bytes) -> Result<(), Error> {
+    let Err(reached) = log.check_disk_quota(topic.id) else { return Ok(()) };
+    if rules.keyed && has_only_tombstones(batch.clone()) {
+        return Ok(());
+    }
+    Err(Error::Unavailable(reached.to_string()))
+}
+
+fn has_only_tombstones(mut bytes: Bytes) -> bool {
+    let Ok(batch) = Batch::take(&mut bytes) else { return false };
+    let Ok(mut records) = batch.records(BATCH_BYTES_MAX) else { return false };
+    records.all(|record| record.is_ok_and(|record| record.value.is_none()))
 }
 
 /// The Raft group of a partition, if producers may write to it.

@@ -32,6 +32,13 @@ pub struct CertificateLabel {
     pub certificate: &'static str,
 }
 
+/// Label: one disk quota. One of the two names is empty.
+#[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct DiskQuotaLabel {
+    pub vhost: String,
+    pub topic_prefix: String,
+}
+
 /// The gauges are set at each scrape.
 #[derive(Default)]
 pub struct Health {
@@ -41,6 +48,8 @@ pub struct Health {
     pub days_left: Family<CertificateLabel, Gauge>,
     pub refused: Family<ListenerLabel, Counter>,
     pub archive_age: ArchiveAge,
+    pub disk_quota_limit: Family<DiskQuotaLabel, Gauge>,
+    pub disk_quota_used: Family<DiskQuotaLabel, Gauge>,
 }
 
 impl Health {
@@ -53,6 +62,10 @@ impl Health {
         registry.register("certificate_days_left", days_left, self.days_left.clone());
         let refused = "Clients and requests rejected because they lack TLS, valid credentials or a permission";
         registry.register("access_refused", refused, self.refused.clone());
+        let limit = "The disk quota of a virtual host or a topic prefix";
+        registry.register("disk_quota_limit_bytes", limit, self.disk_quota_limit.clone());
+        let used = "Bytes that count toward a disk quota in the whole cluster. Absent while unknown";
+        registry.register("disk_quota_used_bytes", used, self.disk_quota_used.clone());
         registry.register_collector(Box::new(self.archive_age.clone()));
     }
 }

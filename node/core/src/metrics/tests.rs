@@ -120,6 +120,8 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     drop(metrics.connections_refused.get_or_create(&ListenerLabel { listener: "kafka" }));
     drop(metrics.health.info.get_or_create(&NodeLabel::default()));
     drop(metrics.health.days_left.get_or_create(&CertificateLabel::default()));
+    drop(metrics.health.disk_quota_limit.get_or_create(&DiskQuotaLabel::default()));
+    drop(metrics.health.disk_quota_used.get_or_create(&DiskQuotaLabel::default()));
     drop(metrics.health.refused.get_or_create(&ListenerLabel { listener: "kafka" }));
     drop(metrics.health.findings.get_or_create(&FindingLabel::default()));
     let encoded = metrics.encode();

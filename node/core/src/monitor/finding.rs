@@ -13,7 +13,7 @@ use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
 use super::transactions::HeldPartition;
 use crate::cluster::{Difference, NodeFault, RAISE_REPLICAS, some_topics, two_replicas_warning};
-use crate::config::units::rounded_duration;
+use crate::config::units::{rounded_bytes, rounded_duration};
 use crate::delivery::{CursorBound, ReachedBound};
 
 /// The severity of a health finding, from most to least severe.
@@ -84,6 +84,10 @@ pub enum Finding {
     /// Losing this rack would leave the controller, or some partitions of these topics, without a majority. A better
     /// placement on the existing nodes would avoid that.
     RackHoldsMajority { rack: String, controller: bool, partitions: u64, topics: Vec<String> },
+    /// A virtual host or a topic prefix has reached its disk quota, so its writes are rejected.
+    DiskQuotaReached { entity: String, limit_bytes: u64 },
+    /// A virtual host or a topic prefix uses more than 80% of its disk quota.
+    DiskQuotaLow { entity: String, percent: u64 },
     /// A queue or a named cursor is blocked because it has reached a limit.
     BoundReached { reached: ReachedBound },
     /// A share group cannot read a partition, because a cursor of another protocol has the same name there.
@@ -108,7 +112,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 28] = [
+pub(super) const MEASURED: [FindingKind; 30] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -133,6 +137,8 @@ pub(super) const MEASURED: [FindingKind; 28] = [
     warning("two_replicas"),
     warning("one_replica"),
     warning("rack_holds_majority"),
+    warning("disk_quota_reached"),
+    warning("disk_quota_low"),
     warning("bound_reached"),
     warning("share_group_blocked"),
     warning("long_transaction"),
@@ -189,6 +195,8 @@ impl Finding {
             Self::TwoReplicas { .. } => warning("two_replicas"),
             Self::OneReplica { .. } => warning("one_replica"),
             Self::RackHoldsMajority { .. } => warning("rack_holds_majority"),
+            Self::DiskQuotaReached { .. } => warning("disk_quota_reached"),
+            Self::DiskQuotaLow { .. } => warning("disk_quota_low"),
             Self::BoundReached { .. } => warning("bound_reached"),
             Self::ShareGroupBlocked { .. } => warning("share_group_blocked"),
             Self::LongTransaction { .. } => warning("long_transaction"),
@@ -279,6 +287,8 @@ impl Finding {
                 )
             }
             Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::what(reached),
+            Self::DiskQuotaReached { entity, limit_bytes } => disk_quota_reached(entity, *limit_bytes),
+            Self::DiskQuotaLow { entity, percent } => format!("{entity} uses {percent}% of its disk quota"),
             Self::LongTransaction { held } => held.to_string(),
             Self::LenientRules => {
                 "authorization is enabled but not strict: a vhost permission without an ACL gives access to Redis and \
@@ -344,6 +354,9 @@ impl Finding {
                  alter NAME --replication 3`."
             }
             Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::advice(reached),
+            Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => {
+                "Delete data, shorten retention, or raise max-disk-bytes with `flotilla quota set`."
+            }
             Self::LongTransaction { held } => return held.advice(),
             Self::LenientRules => {
                 "After you finalize the upgrade, add the permissions that `flotilla acl missing` lists, and run \
@@ -358,6 +371,10 @@ impl Finding {
         };
         advice.to_owned()
     }
+}
+
+fn disk_quota_reached(entity: &str, limit_bytes: u64) -> String {
+    format!("{entity} has reached its disk quota of {}, so its writes are rejected", rounded_bytes(limit_bytes))
 }
 
 fn fault_advice(fault: NodeFault) -> &'static str {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Monitor;
 use super::archive::archive_findings;
+use super::disk_quotas::{disk_quota_findings, show_disk_quotas};
 use super::finding::{Finding, MEASURED, Severity};
 use super::racks::rack_findings;
 use crate::cluster::{NodeFault, NodeReport};
@@ -101,6 +102,7 @@ impl Monitor {
         health.info.get_or_create(&NodeLabel { cluster_id: self.cluster_id(), node_id: self.node_id().0 }).set(1);
         health.ready.set(self.cluster.readiness().ready.into());
         health.archive_age.show(archive.age_ms);
+        show_disk_quotas(self);
 
         let reached = self.queues.delivery().reports().reached_bounds_here();
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
@@ -140,6 +142,7 @@ impl Monitor {
 
     fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reported: Vec<Finding>) -> Vec<Finding> {
         let mut findings = reported;
+        findings.extend(disk_quota_findings(self));
         findings.extend(self.cluster.forks().into_iter().map(|reason| Finding::Fork { reason }));
         findings
             .extend(self.cluster.differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }));

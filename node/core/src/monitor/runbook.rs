@@ -12,6 +12,7 @@ impl Finding {
             Self::NoMajority { .. } | Self::NoController => "#quorum-is-lost-a-majority-of-nodes-is-down",
             Self::Leaderless { .. } => "#offline-partitions-have-no-leader",
             Self::DiskLow { .. } => "#a-disk-is-full",
+            Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => "#a-disk-quota-is-reached",
             Self::NodeDown { .. } => "#a-node-is-down",
             Self::NodeFailed { .. } => "#a-node-is-running-but-has-failed",
             Self::NodeSlow { .. } => "#a-node-is-slow",

@@ -27,6 +27,7 @@ use crate::peer::refusal::RemoteError;
 use crate::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
 
 mod shortage;
+pub(super) mod tenants;
 
 /// The time between two checks of the free space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -130,7 +131,7 @@ impl Queues {
         let logged = LogLimit::default();
         loop {
             let lacking = wait_for_shortage(&self, wanted_free).await;
-            if self.reclaim(lacking, &logged).await.is_some() {
+            if self.reclaim(lacking, None, &logged).await.is_some() {
                 sleep(TRIM_DELAY).await;
             } else if logged.count("").is_some() {
                 tracing::warn!(
@@ -142,11 +143,13 @@ impl Queues {
     }
 
     /// Deletes about `bytes` of history. `None`: the controller or a coordinator did not answer, and all of it stays.
-    async fn reclaim(&self, bytes: u64, logged: &LogLimit) -> Option<()> {
+    /// For a disk quota, `only` lists the topics to delete from.
+    async fn reclaim(&self, bytes: u64, only: Option<&BTreeSet<TopicId>>, logged: &LogLimit) -> Option<()> {
+        let cause = if only.is_some() { "a disk quota is nearly reached" } else { "the disk is nearly full" };
         let image = self.0.cluster.confirmed_image().await?;
         let committed = self.committed_topics(&image).await?;
         let mut stretches = self.reclaimable(&image);
-        stretches.retain(|(topic, _)| !committed.contains(topic));
+        stretches.retain(|(topic, _)| !committed.contains(topic) && only.is_none_or(|only| only.contains(topic)));
 
         let trims = futures::stream::iter(oldest(stretches, bytes));
         let trim = async |(topic, before): (TopicId, i64)| {
@@ -159,7 +162,7 @@ impl Queues {
                     queue = queue.name,
                     before_offset = before,
                     setting = RECLAIM_HISTORY,
-                    "the disk is nearly full: deleting the oldest history (already consumed messages) of a queue"
+                    "{cause}: deleting the oldest history (already consumed messages) of a queue"
                 );
             }
         };

@@ -2,6 +2,7 @@
 //! [`Routing::send`] hands it to them. Each step takes only the result of the step before, so no door can skip a check.
 //! A transaction waits after the first step; a dry run stops after the second. Must never name a connection or a page.
 mod delay;
+mod envelope;
 mod routing;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use super::replies::{PSEUDO_QUEUE, ReplyAddress};
 use crate::access::{Caller, Forbidden, Principal, Write};
 use crate::message::{Content, keys_in};
 
+pub use envelope::PublishEnvelope;
 pub use routing::{NotConfirmed, PublishOutcome, Routing};
 
 /// The longest body, as RabbitMQ has it by default.

@@ -117,6 +117,8 @@ pub enum Question {
     Backup(u64, Named<BackupStep>),
     /// The live and the reclaimable bytes of the receiver's store.
     DiskContents,
+    /// The retained bytes of the receiver's logs that a disk quota applies to; answered by `Sizes`.
+    TenantSizes,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -373,7 +375,7 @@ impl Question {
             Self::ShareGroup(..) => V18,
             Self::Archiver(_) => V18,
             Self::Backup(..) => V18,
-            Self::DiskContents => V19,
+            Self::DiskContents | Self::TenantSizes => V19,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

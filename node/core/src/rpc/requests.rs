@@ -90,6 +90,10 @@ requests! {
         Question::Sizes;
         Answered::Sizes(sizes) => sizes
     }
+    TenantSizes {} -> Vec<(GroupId, u64)>, Reads within 2_000 ms {
+        Question::TenantSizes;
+        Answered::Sizes(sizes) => sizes
+    }
     AwaitImage { version: u64 } -> (), Reads within 500 ms {
         Question::Image(version);
         Answered::Image => ()

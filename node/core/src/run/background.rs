@@ -17,6 +17,7 @@ use crate::peer::directory::Member;
 use crate::peer::listener::{self, Server};
 use crate::peer::messages::Heartbeat;
 use crate::peer::{heartbeat, memory};
+use crate::queues::reclaim_tenant_history;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Stop};
 use crate::services::NodeServices;
@@ -60,7 +61,13 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("archiver", rooms.archiver.clone().keep_archive(stop.clone())));
     running.spawn(tasks.endless("verdict", judge(rooms.clone(), context.groups.clone(), parts.on_failure)));
     running.spawn(tasks.endless("disk use", measure_disk_use(rooms.clone())));
+    running.spawn(tasks.endless("disk quotas", measure_disk_quotas(rooms.clone())));
+    running.spawn(tasks.endless("tenants' queue history", reclaim_tenant_history(queues.clone())));
     running
+}
+
+async fn measure_disk_quotas(rooms: Rooms) {
+    rooms.measure_disk_quotas().await;
 }
 
 async fn judge(rooms: Rooms, groups: raft::RaftGroups, on_failure: OnFailure) {

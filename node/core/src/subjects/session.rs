@@ -306,6 +306,18 @@ impl SubjectSession {
         Ok(PublishTargets { heard, stream, copies: self.copy_to(queues, message) })
     }
 
+    /// Whether the publisher must wait before [`Self::publish`], because a receiver has reached its disk quota and
+    /// could not report a rejection. That is true of queues, and of a stream unless it `sends_ack`.
+    pub fn is_blocked_by_disk_quota(&self, message: Message<'_>, sends_ack: impl Fn(&BoundStream) -> bool) -> bool {
+        if !self.subjects.disk_quotas().is_any_reached() {
+            return false;
+        }
+        let (stream, mut queues) = self.receivers_of(message);
+        queues.extend(stream.filter(|stream| !sends_ack(stream)).map(|listening| listening.stream.queue().clone()));
+        queues.iter().any(|queue| self.subjects.check_disk_quota(queue.topic).is_err())
+            && self.check_publish(message.subject).is_ok()
+    }
+
     /// Whoever answers a request must not store for the client where the client may not.
     fn check_stored_answer(&self, reply: &str) -> Result<(), Forbidden> {
         if self.access().switches().authorization != Authorization::Closed {

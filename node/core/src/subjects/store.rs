@@ -29,6 +29,9 @@ pub struct StoreOptions {
     pub last_of_subject: Option<i64>,
     pub of_subject: Option<String>,
     pub ttl: Option<Ttl>,
+    /// Nobody would learn of a rejection, so no disk quota rejects the message. A client must wait beforehand while
+    /// [`SubjectSession::is_blocked_by_disk_quota`].
+    pub is_unacknowledged: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +54,15 @@ fn raised_ttl_ms(ttl: Option<Ttl>, limits: &StreamLimits) -> Option<i64> {
     limits.whole_marker_ttl_ms().filter(|marker_ms| own_ms < *marker_ms && limits.per_key != Some(1))
 }
 
+/// Whether the message deletes a key of a bucket, or an object of an object store.
+fn is_deletion(message: Message<'_>) -> bool {
+    if message.subject.starts_with("$O.") && message.subject.split('.').nth(2) == Some("M") {
+        let metadata: serde_json::Value = serde_json::from_slice(message.payload).unwrap_or_default();
+        return metadata["deleted"].as_bool() == Some(true);
+    }
+    message.payload.is_empty() && matches!(message.header("KV-Operation"), Some(b"DEL" | b"PURGE"))
+}
+
 fn unmet<T>(why: UnmetCondition) -> Result<T, StreamError> {
     Err(StreamRefusal::Id(IdRefusal::Unmet(why)).into())
 }
@@ -69,6 +81,9 @@ impl SubjectSession {
             self.access().authorize(&self.caller, Delete, &listening.stream)?;
         }
         let stream = self.access().authorize(&self.caller, Write, listening.stream)?;
+        if !storing.is_unacknowledged && !is_deletion(message) {
+            self.subjects.check_disk_quota(stream.queue().topic)?;
+        }
 
         let is_own_subject = storing.of_subject.as_ref().is_none_or(|of| of == message.subject);
         let of_key = storing.last_of_subject.filter(|_| is_own_subject).map(|next| KeyEnd { next, checked: 0 });
@@ -177,7 +192,8 @@ impl SubjectSession {
             once: once.as_ref().map(|words| &words[..]),
         };
         let has_id = id.is_some();
-        let appended = self.subjects.delivery().streams().append(stream, &entry)?.map(move |appended| match appended {
+        let streams = self.subjects.delivery().streams();
+        let appended = streams.append_without_quota(stream, &entry)?.map(move |appended| match appended {
             Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
             Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(offset))))) => {
                 Ok(Stored { offset, is_duplicate: has_id })
@@ -192,7 +208,8 @@ impl SubjectSession {
         let node = self.of_node();
         let message = Message { subject, payload, ..Message::default() };
         let Ok(published) = node.publish(message, true) else { return };
-        if let Some(Ok(stored)) = published.stream.map(|stream| node.store(stream, message, StoreOptions::default())) {
+        let storing = StoreOptions { is_unacknowledged: true, ..StoreOptions::default() };
+        if let Some(Ok(stored)) = published.stream.map(|stream| node.store(stream, message, storing)) {
             drop(stored.await);
         }
         if let Some(copies) = published.copies {

@@ -79,6 +79,27 @@ async fn a_folder_opens_the_listeners_for_redis_and_nats() {
     assert!(matches!(&unreachable, Err(Error::Invalid(why)) if why.contains("other than 0")), "{unreachable:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_quota_makes_a_queue_full_until_it_is_removed() {
+    let mut servers = Servers::at(harness::free_ports(harness::PORTS), 1, 1, &[]);
+    let folder = servers.node(1).data.clone();
+    let admin = servers.node(1).admin().to_string();
+    let embedded = Flotilla::open_with(&folder, &format!("listeners.admin = '{admin}'")).await.unwrap();
+    let jobs = embedded.queue("jobs").await.unwrap();
+
+    command(&admin, &["quota", "set", "--vhost", "/", "max-disk-bytes=0"]);
+    soon(async {
+        while jobs.publish_within("job", Duration::from_millis(100)).await != Err(Error::Full) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+
+    command(&admin, &["quota", "rm", "--vhost", "/"]);
+    soon(jobs.publish("last")).await.unwrap();
+    embedded.close().await.unwrap();
+}
+
 /// Follows docs/embedded.md#move-to-a-cluster.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "test-long: slow"]

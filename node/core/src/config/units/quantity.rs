@@ -30,7 +30,7 @@ impl Unit {
     pub fn of_kafka(key: &str) -> Option<Self> {
         match key.rsplit('.').next() {
             Some("ms") => Some(Self::Millis),
-            Some("bytes" | "producer_byte_rate" | "consumer_byte_rate") => Some(Self::Bytes),
+            Some("bytes" | "producer_byte_rate" | "consumer_byte_rate" | "max-disk-bytes") => Some(Self::Bytes),
             _ => None,
         }
     }

@@ -21,6 +21,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
 
 use crate::access::{Caller, Delete, Describe, Forbidden, Permit, Read, Write};
+use crate::base::DiskQuotaReached;
 use crate::delivery::address::digest;
 use crate::delivery::context::DeliveryContext;
 use crate::delivery::page::PAGE_MAX;
@@ -67,6 +68,12 @@ pub enum StreamError {
     Unavailable(String),
 }
 
+impl From<DiskQuotaReached> for StreamError {
+    fn from(reached: DiskQuotaReached) -> Self {
+        Self::Limit(reached.to_string())
+    }
+}
+
 /// A record to append to a stream.
 pub struct NewEntry<'a> {
     pub writer: &'a Caller,
@@ -103,6 +110,16 @@ impl StreamGateway {
     /// The record is queued before this method returns, so records keep the order of the calls. Dropping the future
     /// does not cancel the append.
     pub fn append(
+        &self,
+        stream: &Permit<Write, StreamHandle>,
+        entry: &NewEntry<'_>,
+    ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
+        self.context().check_disk_quota(stream.queue().topic)?;
+        self.append_without_quota(stream, entry)
+    }
+
+    /// Like [`Self::append`], for a caller that enforces the disk quota itself.
+    pub(crate) fn append_without_quota(
         &self,
         stream: &Permit<Write, StreamHandle>,
         entry: &NewEntry<'_>,
@@ -150,6 +167,7 @@ impl StreamGateway {
                     Err(Box::pin(gateway.error_for(&stream, StreamRefusal::Id(refusal))).await)
                 }
                 Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
+                Err(PublishError::DiskQuota(reached)) => Err(StreamError::from(reached)),
                 Err(PublishError::Unavailable(why)) => Err(StreamError::Unavailable(why)),
             }
         }))
@@ -347,6 +365,7 @@ impl StreamGateway {
     pub async fn load(&self, stream: &Permit<Write, StreamHandle>, step: Bytes) -> Result<(), StreamError> {
         self.context().image.borrow().require(Level::V5)?;
         self.check_disks(stream)?;
+        self.context().check_disk_quota(stream.queue().topic)?;
         self.request(stream, Request::Load, vec![step]).await.map(drop)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{join, join_all};
+use futures::future::{BoxFuture, join, join_all, ready};
 use model::controller::Image;
 use model::controller::security::{self, Resource, Right};
 use model::controller::topology::{Queue, Route};
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::{InvalidMessage, Publication, delay};
 use crate::access::{Guarded, Permit, Write, beyond_grant, has_topic_keys, on_topic_of};
+use crate::base::DiskQuotaReached;
 use crate::base::trace::{Traced, TracedOperation};
 use crate::message::{Content, key_text};
 use crate::queues::replies::{ReplyAddress, ReplyOutcome};
@@ -60,9 +61,9 @@ impl NotConfirmed {
         matches!(self, Self::Queue { error: PublishError::Unavailable(_), .. } | Self::Doubtful)
     }
 
-    /// Whether the message had one queue, which is full.
+    /// Whether the message had one queue, which is full or has reached its disk quota.
     pub fn is_full(&self) -> bool {
-        matches!(self, Self::Queue { error: PublishError::Rejected, all: 1, .. })
+        matches!(self, Self::Queue { error: PublishError::Rejected | PublishError::DiskQuota(_), all: 1, .. })
     }
 }
 
@@ -151,6 +152,12 @@ impl Routing {
         self.copies.iter().map(|(queue, _)| queue)
     }
 
+    /// # Errors
+    /// One of the message's queues has reached its disk quota.
+    pub fn check_disk_quotas(&self) -> Result<(), DiskQuotaReached> {
+        self.queues().try_for_each(|queue| self.publication.queues.check_disk_quota(queue.topic))
+    }
+
     /// The message, if it has no receiver.
     pub fn unroutable(&self) -> Option<&Content> {
         (self.copies.is_empty() && self.mailboxes.is_empty()).then_some(&self.publication.content)
@@ -170,11 +177,7 @@ impl Routing {
         }
         // Only a message without queues can turn out to be unroutable. Any other frees its body here.
         let returnable = copies.is_empty().then_some(content);
-        let sending = join_all(
-            copies
-                .into_iter()
-                .map(|(queue, message)| queues.delivery().queues().publish_to(Permit::node(queue), message)),
-        );
+        let sending = join_all(copies.into_iter().map(|(queue, message)| send_copy(&queues, queue, message)));
         let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
 
         async move {
@@ -196,6 +199,17 @@ impl Routing {
             }
         }
     }
+}
+
+/// A disk quota rejects only a message whose publisher waits for a confirm. Other messages were checked earlier, by
+/// their envelope or when their transaction was committed.
+fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
+    if (!message.unconfirmed || planted::is(Bug::DiskQuotaDrops))
+        && let Err(reached) = queues.check_disk_quota(queue.topic)
+    {
+        return Box::pin(ready(Err(PublishError::DiskQuota(reached))));
+    }
+    queues.delivery().queues().publish_to(Permit::node(queue), message)
 }
 
 /// The exchange is asked for again, since a transaction may have kept the message for long.
