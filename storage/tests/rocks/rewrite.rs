@@ -38,10 +38,9 @@ const DISK_MIB: u32 = 128;
 /// A node's default reserve of 256 MiB divided by `SIZE_DIVISOR`, plus the 4 MiB that RocksDB preallocates for each of
 /// two manifests. A copy of all surviving entries does not fit.
 const FREE_KIB: u64 = 16 << 10;
-const LOGS: u32 = 40;
-const LOG_BYTES: u64 = 800_000;
+const STORE_BYTES: u64 = 32_000_000;
 /// The log that the child appends to.
-const ACTIVE_LOG: u32 = LOGS;
+const ACTIVE_LOG: u32 = 1_000;
 /// The child is killed after this many bytes were copied. Its own appends stay below the lower bound.
 const COPIED_BYTES: Range<u64> = 1_000_000..6_000_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,8 +56,13 @@ struct Content {
 }
 
 impl Content {
+    /// Tables are sorted by log, so only logs that are smaller than a table share all their files.
+    fn logs(self) -> u32 {
+        if self.entry_bytes < 512 { 200 } else { 40 }
+    }
+
     fn entries_per_log(self) -> u64 {
-        LOG_BYTES / self.entry_bytes as u64
+        STORE_BYTES / u64::from(self.logs()) / self.entry_bytes as u64
     }
 
     /// Of every five logs, one is deleted and two lose their older half.
@@ -86,7 +90,7 @@ impl Content {
 
     fn write(self, engine: &RocksEngine) {
         for index in 0..self.entries_per_log() {
-            let ops: Vec<Op> = (0..LOGS).map(|log| self.put(log, index)).collect();
+            let ops: Vec<Op> = (0..self.logs()).map(|log| self.put(log, index)).collect();
             // Five entries of 12 KB are too few for the value log.
             for batch in ops.chunks(5) {
                 engine.write(batch, false).expect("write");
@@ -98,7 +102,7 @@ impl Content {
 
     fn delete(self, engine: &RocksEngine) {
         let mut ranges = Vec::new();
-        for log in (0..LOGS).filter(|log| self.survivors(*log).start > 0) {
+        for log in (0..self.logs()).filter(|log| self.survivors(*log).start > 0) {
             let group = GroupId(log);
             let survivors = self.survivors(log);
             let to = if survivors.is_empty() { keys::log_end(group) } else { keys::log_from(group, survivors.start) };
@@ -115,7 +119,7 @@ impl Content {
     /// Compares every log with its expected content. The active log may hold one entry that was not confirmed.
     fn verify(self, engine: &RocksEngine, confirmed: u64) {
         let all = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
-        for log in 0..=ACTIVE_LOG {
+        for log in (0..self.logs()).chain([ACTIVE_LOG]) {
             let from = keys::log_from(GroupId(log), 0);
             let rows = engine.scan(Table::Log, &from, &keys::log_end(GroupId(log)), all, false).expect("scan");
             let count = rows.len() as u64;
@@ -187,7 +191,7 @@ impl Round {
 
         round.original = round.files();
         let stored = total(&round.original);
-        assert!(stored > u64::from(LOGS) * LOG_BYTES * 9 / 10, "the .{extension} files hold only {stored} bytes");
+        assert!(stored > STORE_BYTES * 9 / 10, "the .{extension} files hold only {stored} bytes");
         round.disk.fill(FREE_KIB);
         round
     }
@@ -200,6 +204,10 @@ impl Round {
         let mut files = listing(&self.store());
         files.retain(|name, _| Path::new(name).extension().is_some_and(|extension| extension == self.extension));
         files
+    }
+
+    fn copied_bytes(&self, files: &Files) -> u64 {
+        files.iter().filter(|(name, _)| !self.original.contains_key(*name)).map(|(_, bytes)| bytes).sum()
     }
 
     /// Whether four fifths of the deleted 40% have come back. A store this small may keep a few files of garbage.
@@ -239,20 +247,19 @@ impl Round {
     /// if the rewrite finishes first.
     fn await_progress(&self, bytes: u64, until_removal: bool) {
         let deadline = Instant::now() + TIMEOUT;
-        let mut copies = Files::new();
         let mut previous = self.files();
         loop {
             let files = self.files();
-            copies.extend(files.clone().into_iter().filter(|(name, _)| !self.original.contains_key(name)));
+            let copied = self.copied_bytes(&files);
             let has_removed = previous.keys().any(|name| !files.contains_key(name));
-            if total(&copies) >= bytes && (has_removed || !until_removal) {
+            if copied >= bytes && (has_removed || !until_removal) {
                 return;
             }
             // A listing is not atomic, so a single one can miss both a file and its copy.
             if self.is_reclaimed(&previous) && self.is_reclaimed(&files) {
                 return;
             }
-            assert!(Instant::now() < deadline, "the rewrite stalls after copying {} bytes", total(&copies));
+            assert!(Instant::now() < deadline, "the rewrite stalls after copying {copied} bytes");
             previous = files;
             sleep(Duration::from_micros(200));
         }
@@ -261,10 +268,9 @@ impl Round {
     /// Whether the dead child left both copies and garbage.
     fn is_interrupted(&self) -> bool {
         let files = self.files();
-        let mut copies = files.clone();
-        copies.retain(|name, _| !self.original.contains_key(name));
-        println!("{} of {} bytes remain, {} in new files", total(&files), total(&self.original), total(&copies));
-        total(&copies) >= COPIED_BYTES.start && !self.is_reclaimed(&files)
+        let copied = self.copied_bytes(&files);
+        println!("{} of {} bytes remain, {copied} in new files", total(&files), total(&self.original));
+        copied >= COPIED_BYTES.start && !self.is_reclaimed(&files)
     }
 
     fn cut_power(&self) {
