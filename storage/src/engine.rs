@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::{Closed, Committer, Error};
+use crate::{Closed, Committer, Error, compression};
 
 #[cfg(feature = "rocks")]
 pub mod rocks;
@@ -25,6 +25,16 @@ pub enum Table {
     Log,
     /// Everything else: small rows, often overwritten.
     Meta,
+}
+
+impl Table {
+    /// How many bytes longer a value of this table is after decompression.
+    pub(crate) fn saved_bytes(self, value: &[u8]) -> usize {
+        match self {
+            Table::Log => compression::saved_bytes(value),
+            Table::Meta => 0,
+        }
+    }
 }
 
 /// One change of a table.
@@ -71,7 +81,7 @@ impl Op {
 /// A scan ends once it holds this much, but never before one row.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanLimit {
-    /// Bytes of keys and values.
+    /// Bytes of keys and values. A compressed log entry counts with its uncompressed size.
     pub bytes: usize,
     /// Number of rows.
     pub rows: usize,
@@ -84,6 +94,11 @@ pub struct DiskUsage {
     pub used: u64,
     /// Bytes a writer may still take on the device.
     pub free: u64,
+    /// The part of `used` that holds deleted data, as far as the engine has counted it.
+    pub reclaimable: u64,
+    /// Whether the engine is about to free space: it has deletions that it has not counted yet, or a rewrite is
+    /// advancing.
+    pub is_reclaiming: bool,
 }
 
 /// Keys and values in key order (or reverse).
@@ -178,11 +193,11 @@ impl ScanLimit {
     }
 
     /// Takes rows until the limit, one at least.
-    fn take(self, rows: impl Iterator<Item = (Bytes, Bytes)>) -> Rows {
+    fn take(self, table: Table, rows: impl Iterator<Item = (Bytes, Bytes)>) -> Rows {
         let mut taken = Rows::new();
         let mut bytes = 0;
         for (key, value) in rows {
-            bytes += key.len() + value.len();
+            bytes += key.len() + value.len() + table.saved_bytes(&value);
             if self.is_reached(taken.len(), bytes) {
                 break;
             }

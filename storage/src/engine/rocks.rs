@@ -10,41 +10,46 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, JoinHandle, Thread};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rocksdb::properties::{
-    BACKGROUND_ERRORS, CUR_SIZE_ALL_MEM_TABLES, IS_WRITE_STOPPED, NUM_RUNNING_COMPACTIONS, NUM_RUNNING_FLUSHES,
-};
-use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::properties::{BACKGROUND_ERRORS, IS_WRITE_STOPPED, NUM_RUNNING_COMPACTIONS, NUM_RUNNING_FLUSHES};
+use rocksdb::{Cache, ColumnFamily, ColumnFamilyDescriptor, DB, ReadOptions, WriteBatch, WriteOptions};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{BoxFuture, DiskUsage, Engine, Op, Rows, ScanLimit, Table};
 use crate::{Committer, Error};
 
+mod database;
 mod device;
 mod memtables;
 mod options;
 mod reclaim;
+mod space;
 mod synced;
 mod threads;
 mod value_log;
 mod watchdog;
 
+use database::{EXTENTS, LOG, META, error, family, handle, property, property_sum, set_log_options, unflushed_bytes};
 use memtables::{Memtables, Size};
 pub use options::RocksOptions;
+use reclaim::Reclaimer;
 use threads::Threads;
-use value_log::{EXTENTS, Head, Pointer, ValueLog};
+use value_log::{Appender, Pointer, ValueLog};
 
 /// A scan that may return more than this reads ahead, bytes.
 const READ_AHEAD_FROM: usize = 256 << 10;
 /// Values of at least this many bytes may go to the value log.
 const LARGE_VALUE: usize = 4 << 10;
-/// How often a read starts over because the sweeper removed a value log file under it. Then the file counts as missing.
+/// How often a read starts over because the reclaimer removed a value log file under it. Then the file counts as missing.
 const ATTEMPTS: usize = 100;
+/// With this many bytes of blobs, memtables keep their full size. RocksDB copies its list of blob files at each flush,
+/// and small flushes would make that list four times as long.
+const LARGE_STORE_BYTES: u64 = 500 << 30;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -62,8 +67,7 @@ pub struct RocksEngine {
     housekeeping: Sender<Job>,
     /// `None` only while dropping, so that the threads end.
     jobs: Option<Sender<Job>>,
-    reclaims: Option<Sender<reclaim::Range>>,
-    reclaimer: Option<JoinHandle<()>>,
+    reclaimer: Reclaimer,
 }
 
 impl RocksEngine {
@@ -77,12 +81,13 @@ impl RocksEngine {
         let synced = synced::Synced::open(path)?;
         let direct_io = options.direct_io && device::takes_direct_io(path);
         device::warn_of_read_ahead(path);
-        let largest = Size { bytes: options.memtable_bytes, count: options.memtables };
+        let largest = Size { bytes: options.scaled(options.memtable_bytes as u64) as usize, count: options.memtables };
         let memtables = Memtables::new(largest, Instant::now());
+        let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let families = [
-            ColumnFamilyDescriptor::new(EXTENTS, options.extents_family(memtables.size())),
-            ColumnFamilyDescriptor::new(family(Table::Log), options.log_family(memtables.size())),
-            ColumnFamilyDescriptor::new(family(Table::Meta), options.meta_family(memtables.size())),
+            ColumnFamilyDescriptor::new(EXTENTS, options.extents_family(memtables.size(), &cache)),
+            ColumnFamilyDescriptor::new(LOG, options.log_family(memtables.size(), &cache)),
+            ColumnFamilyDescriptor::new(META, options.meta_family(memtables.size(), &cache)),
         ];
         let db = DB::open_cf_descriptors(&options.database(direct_io), path, families).map_err(error)?;
         let db = Arc::new(db);
@@ -91,9 +96,8 @@ impl RocksEngine {
         let threads = Threads::default();
         let jobs = start_pool(&threads, "storage-read", options.read_threads)?;
         let housekeeping = start_pool(&threads, "storage-misc", 1)?;
-        let (reclaims, ranges) = channel();
-        let values = Arc::new(ValueLog::open(path)?);
-        let reclaimer = reclaim::start(&threads, db.clone(), values.clone(), ranges, reclaim::delay(path, &options))?;
+        let values = Arc::new(ValueLog::open(path, options.file_bytes())?);
+        let reclaimer = Reclaimer::start(&threads, &db, &values, path, &options)?;
         let watched = db.clone();
         let ended = db.clone();
         let watchdog = watchdog::Watchdog::start(
@@ -110,8 +114,7 @@ impl RocksEngine {
             synced,
             housekeeping,
             jobs: Some(jobs),
-            reclaims: Some(reclaims),
-            reclaimer: Some(reclaimer),
+            reclaimer,
             threads,
             watchdog,
         }))
@@ -134,11 +137,10 @@ impl RocksEngine {
 
     /// Adapts the size of the log's next memtables to the write rate.
     fn resize(&self, written: usize) {
-        let Some(Size { bytes, count }) = self.memtables.note(written, Instant::now()) else { return };
-        let options = [("write_buffer_size", bytes.to_string()), ("max_write_buffer_number", count.to_string())];
-        let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
-        if let Err(error) = self.family(Table::Log).and_then(|log| self.db.set_options_cf(log, &options).map_err(error))
-        {
+        let is_large = || self.reclaimer.status().blob_bytes > self.options.scaled(LARGE_STORE_BYTES);
+        let Some(Size { bytes, count }) = self.memtables.note(written, Instant::now(), is_large) else { return };
+        let options = [("write_buffer_size", &*bytes.to_string()), ("max_write_buffer_number", &count.to_string())];
+        if let Err(error) = set_log_options(&self.db, &options) {
             tracing::warn!(%error, "cannot resize the RocksDB memtables");
         }
     }
@@ -146,9 +148,7 @@ impl RocksEngine {
     /// Pauses the committer while flushes lag, so that they get the device.
     #[allow(clippy::disallowed_methods, reason = "a thread of its own, in real time")]
     fn yield_to_flushes(&self, took: Duration) {
-        let bytes = |name| self.db.property_int_value_cf(handle(&self.db, name).ok()?, CUR_SIZE_ALL_MEM_TABLES).ok()?;
-        let unflushed = [EXTENTS, family(Table::Log), family(Table::Meta)].into_iter().filter_map(bytes).sum();
-        let pause = self.memtables.pause(unflushed, took);
+        let pause = self.memtables.pause(unflushed_bytes(&self.db), took);
         if !pause.is_zero() {
             thread::sleep(pause);
         }
@@ -158,15 +158,15 @@ impl RocksEngine {
     fn aborted_error(&self, failure: &rocksdb::Error) -> Error {
         let text =
             format!("RocksDB could not write in the background ({}): {failure}", self.path.join("LOG").display());
-        match self.disk_usage() {
-            Ok(DiskUsage { free, .. }) if free < self.options.unflushed_bytes_max() => Error::Full(text),
+        match self.disk_free() {
+            Ok(free) if free < self.options.unflushed_bytes_max() => Error::Full(text),
             _ => Error::Io(text),
         }
     }
 
     /// Builds RocksDB's batch. If the large values reach `value_log_bytes_min`, they are synced to the value log first
     /// and the batch holds their pointers.
-    fn batch(&self, head: &mut Head, ops: &[Op]) -> Result<WriteBatch, Error> {
+    fn batch(&self, head: &mut Appender, ops: &[Op]) -> Result<WriteBatch, Error> {
         let large = ops.iter().map(log_value_bytes).filter(|bytes| *bytes >= LARGE_VALUE).sum::<usize>();
         let are_many = large >= self.options.value_log_bytes_min;
         let is_apart = |op: &Op| match op {
@@ -191,21 +191,16 @@ impl RocksEngine {
                 },
                 Op::Delete { table, key } => batch.delete_cf(family(table), key),
                 Op::DeleteRange { from, to, .. } if from >= to => {}
-                Op::DeleteRange { table, from, to } => {
-                    batch.delete_range_cf(family(table), from, to);
-                    if *table == Table::Log {
-                        head.delete(from, to);
-                    }
-                }
+                Op::DeleteRange { table, from, to } => batch.delete_range_cf(family(table), from, to),
             }
         }
-        for (key, extent) in head.finish()? {
+        for (key, extent) in self.values.finish(head)? {
             batch.put_cf(handle(&self.db, EXTENTS)?, key, extent);
         }
         Ok(batch)
     }
 
-    /// Returns the stored value, following a pointer into the value log. `None` if the sweeper has removed that file
+    /// Returns the stored value, following a pointer into the value log. `None` if the reclaimer has removed that file
     /// meanwhile.
     fn value(&self, table: Table, stored: &[u8]) -> Result<Option<Bytes>, Error> {
         match Pointer::parse(stored).filter(|_| table == Table::Log) {
@@ -214,7 +209,7 @@ impl RocksEngine {
         }
     }
 
-    /// One attempt at a scan. `None` if the sweeper removed a value log file during it.
+    /// One attempt at a scan. `None` if the reclaimer removed a value log file during it.
     fn try_scan(
         &self,
         table: Table,
@@ -237,6 +232,10 @@ impl RocksEngine {
                 return Ok(Some(rows));
             }
             let Some(value) = self.value(table, stored)? else { return Ok(None) };
+            bytes += table.saved_bytes(&value);
+            if limit.is_reached(rows.len(), bytes) {
+                return Ok(Some(rows));
+            }
             rows.push((Bytes::copy_from_slice(key), value));
             if reverse { cursor.prev() } else { cursor.next() }
         }
@@ -279,18 +278,15 @@ pub fn wait_closed(path: &Path, limit: Duration) -> bool {
 impl Drop for RocksEngine {
     fn drop(&mut self) {
         self.jobs = None;
-        self.reclaims = None;
         self.values.end();
         self.db.cancel_all_background_work(false);
-        if let Some(reclaimer) = self.reclaimer.take() {
-            let _reported_by_threads = reclaimer.join();
-        }
+        self.reclaimer.stop();
     }
 }
 
 impl Engine for RocksEngine {
     fn write(&self, ops: &[Op], sync: bool) -> Result<(), Error> {
-        // Holding the head keeps the sweeper from moving values during this write.
+        // Holding the head keeps the rewriter from changing pointers during this write.
         let mut head = self.values.head();
         let batch = self.batch(&mut head, ops)?;
         let bytes = batch.size_in_bytes();
@@ -369,38 +365,26 @@ impl Engine for RocksEngine {
     }
 
     fn reclaim(&self, table: Table, from: Bytes, to: Bytes) {
-        if let Some(reclaims) = &self.reclaims {
-            // A send fails only when that thread has panicked, which closes the store.
-            drop(reclaims.send(reclaim::Range { table, from, to }));
-        }
+        self.reclaimer.note_deleted(table, from, to);
     }
 
     fn disk_usage(&self) -> Result<DiskUsage, Error> {
-        let failed = |error: std::io::Error| Error::Io(format!("{}: {error}", self.path.display()));
-        let mut used = 0;
-        for file in std::fs::read_dir(&self.path).map_err(failed)? {
-            // A file may have been removed since the listing.
-            used += file.and_then(|file| file.metadata()).map_or(0, |metadata| metadata.len());
-        }
-        Ok(DiskUsage { used, free: self.disk_free()? })
+        // A large store has too many data files to ask for the size of each.
+        let mut used = property_sum(&self.db, "rocksdb.live-sst-files-size");
+        used += property(&self.db, LOG, "rocksdb.live-blob-file-size");
+        used += match self.values.usage() {
+            Some(values) => values.total + device::bytes_except(&self.path, &[".sst", ".blob", value_log::SUFFIX])?,
+            None => device::bytes_except(&self.path, &[".sst", ".blob"])?,
+        };
+
+        let status = self.reclaimer.status();
+        let reclaimable = status.reclaimable_bytes.min(used);
+        Ok(DiskUsage { used, free: self.disk_free()?, reclaimable, is_reclaiming: status.is_reclaiming })
     }
 
     fn disk_free(&self) -> Result<u64, Error> {
-        let device = rustix::fs::statvfs(&self.path)
-            .map_err(|error| Error::Io(format!("{}: {}", self.path.display(), std::io::Error::from(error))))?;
-        Ok(device.f_bavail * device.f_frsize)
+        Ok(device::capacity(&self.path)?.free)
     }
-}
-
-fn family(table: Table) -> &'static str {
-    match table {
-        Table::Log => "log",
-        Table::Meta => "meta",
-    }
-}
-
-fn handle<'a>(db: &'a DB, name: &str) -> Result<&'a ColumnFamily, Error> {
-    db.cf_handle(name).ok_or_else(|| Error::Corrupt(format!("no column family {name}")))
 }
 
 fn gone() -> Error {
@@ -419,17 +403,6 @@ fn log_value_bytes(op: &Op) -> usize {
 fn batch_bytes(ops: &[Op]) -> usize {
     const PER_OP: usize = 16;
     PER_OP + ops.iter().map(|op| PER_OP + op.bytes()).sum::<usize>()
-}
-
-fn error(error: rocksdb::Error) -> Error {
-    let kind = error.kind();
-    let text = error.into_string();
-    match kind {
-        ErrorKind::Corruption => Error::Corrupt(text),
-        _ if text.contains("No space left on device") => Error::Full(text),
-        ErrorKind::IOError if text.contains("/LOCK") => Error::Locked(text),
-        _ => Error::Io(text),
-    }
 }
 
 /// Waits, without a runtime, for the committer's next batch. Closes the committer if a thread has panicked.

@@ -1,9 +1,11 @@
-//! Creates the store's folder, and probes its file system and device for direct I/O and read-ahead.
+//! Creates and lists the store's directory, and probes its device for free space, direct I/O and read-ahead.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+
+use crate::Error;
 
 /// With a larger read-ahead, each read of old records delays commits by milliseconds. Linux's default is 128 KiB.
 const READ_AHEAD_MAX: u64 = 1 << 20;
@@ -18,6 +20,45 @@ pub(super) fn make_folder(path: &Path) -> io::Result<()> {
         File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
     }
     Ok(())
+}
+
+/// The size and the free space of a file system, in bytes.
+pub(super) struct Capacity {
+    pub(super) total: u64,
+    pub(super) free: u64,
+}
+
+pub(super) fn capacity(path: &Path) -> Result<Capacity, Error> {
+    let device = rustix::fs::statvfs(path).map_err(|error| failed(path, &error.into()))?;
+    Ok(Capacity { total: device.f_blocks * device.f_frsize, free: device.f_bavail * device.f_frsize })
+}
+
+/// The numbers of the files whose name is a number followed by `suffix`, in ascending order.
+pub(super) fn file_numbers(path: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
+    let mut numbers = Vec::new();
+    for file in fs::read_dir(path).map_err(|error| failed(path, &error))? {
+        let name = file.map_err(|error| failed(path, &error))?.file_name();
+        numbers.extend(name.to_str().and_then(|name| name.strip_suffix(suffix)?.parse::<u64>().ok()));
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// The total size of the files whose names have none of these suffixes.
+pub(super) fn bytes_except(path: &Path, suffixes: &[&str]) -> Result<u64, Error> {
+    let mut bytes = 0;
+    for file in fs::read_dir(path).map_err(|error| failed(path, &error))?.flatten() {
+        let name = file.file_name();
+        if !suffixes.iter().any(|suffix| name.as_encoded_bytes().ends_with(suffix.as_bytes())) {
+            // A file may have been removed since the listing.
+            bytes += file.metadata().map_or(0, |metadata| metadata.len());
+        }
+    }
+    Ok(bytes)
+}
+
+fn failed(path: &Path, error: &io::Error) -> Error {
+    Error::Io(format!("{}: {error}", path.display()))
 }
 
 /// Whether the file system of this folder takes O_DIRECT (tmpfs and some overlays do not).

@@ -62,15 +62,16 @@ impl Memtables {
         took.mul_f64(PAUSE * late).min(PAUSE_MAX)
     }
 
-    /// Counts a write, and returns the new size if the size changes.
-    pub(super) fn note(&self, bytes: usize, now: Instant) -> Option<Size> {
+    /// Counts a write, and returns the new size if the size changes. A large store keeps the largest size.
+    pub(super) fn note(&self, bytes: usize, now: Instant, is_large_store: impl Fn() -> bool) -> Option<Size> {
         let mut state = self.state.lock();
         state.written += bytes;
         let passed = now - state.since;
         if passed < INTERVAL {
             return None;
         }
-        let fits = self.largest.halvings((state.written as f64 / passed.as_secs_f64()) as usize >> SHARE);
+        let bytes_per_second = (state.written as f64 / passed.as_secs_f64()) as usize;
+        let fits = if is_large_store() { 0 } else { self.largest.halvings(bytes_per_second >> SHARE) };
         state.calm = if fits > state.halved { state.calm + 1 } else { 0 };
         let changes = fits < state.halved || state.calm >= CALM;
         state.since = now;
@@ -106,9 +107,9 @@ mod tests {
         let memtables = Memtables::new(Size { bytes: 64 * MIB, count: 4 }, now);
         assert_eq!(memtables.size(), Size { bytes: 4 * MIB, count: 64 });
         let mut second = |mebibytes: usize| {
-            assert_eq!(memtables.note(mebibytes * MIB, now), None, "within a second nobody looks");
+            assert_eq!(memtables.note(mebibytes * MIB, now, || false), None, "within a second nobody looks");
             now += INTERVAL;
-            memtables.note(0, now).map(|size| size.bytes / MIB)
+            memtables.note(0, now, || false).map(|size| size.bytes / MIB)
         };
         assert_eq!([20, 20, 80, 80].map(&mut second), [Some(8), None, Some(32), None]);
         assert_eq!(second(800), Some(64));
@@ -127,10 +128,17 @@ mod tests {
     }
 
     #[test]
+    fn a_large_store_has_large_memtables_at_any_rate() {
+        let now = Instant::now();
+        let largest = Size { bytes: 64 * MIB, count: 4 };
+        assert_eq!(Memtables::new(largest, now).note(1, now + INTERVAL, || true), Some(largest));
+    }
+
+    #[test]
     fn small_memtables_stay_as_they_are() {
         let now = Instant::now();
         let size = Size { bytes: MIB, count: 4 };
         let memtables = Memtables::new(size, now);
-        assert_eq!((memtables.size(), memtables.note(100 * MIB, now + INTERVAL)), (size, None));
+        assert_eq!((memtables.size(), memtables.note(100 * MIB, now + INTERVAL, || false)), (size, None));
     }
 }

@@ -3,16 +3,28 @@
 
 use std::time::Duration;
 
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, LogLevel, Options,
+};
 
 use super::memtables::Size;
 
 /// Gives about 1% false positives, each of which reads a block.
 const BLOOM_BITS_PER_ROW: f64 = 10.0;
 
-/// The size of a blob file, which is deleted whole once all its values are dead. On a file system mounted with
-/// `discard` the deletion delays every commit: 14 ms for 64 MiB.
-const BLOB_FILE_BYTES: u64 = 16 << 20;
+/// The size of a blob file or a value log file, which is deleted whole once all its values are dead. On a file system
+/// mounted with `discard` the deletion delays every commit: 14 ms for 64 MiB.
+const FILE_BYTES: u64 = 16 << 20;
+
+/// A compaction keeps its inputs until it ends. These three sizes keep its output well below the space that is left
+/// when a node begins to reject writes.
+const TABLE_BYTES: u64 = 8 << 20;
+const BASE_LEVEL_BYTES: u64 = 32 << 20;
+const COMPACTION_BYTES: u64 = 64 << 20;
+
+/// A start replays the manifest, which by default grows to 1 GiB. RocksDB raises this limit if the list of live files
+/// alone comes close to it.
+const MANIFEST_BYTES: usize = 16 << 20;
 
 /// A memtable with this many range deletions is flushed. The first read after a deletion sorts all of them again, which
 /// takes 0.1 ms at this count.
@@ -40,19 +52,23 @@ pub struct RocksOptions {
     /// A batch uses the value log if its large values total this many bytes. Below that the extra sync costs more than
     /// it saves.
     pub value_log_bytes_min: usize,
-    /// Cache of table blocks (keys and small rows), bytes.
+    /// The cache of table blocks (keys, small rows, indexes and filters), in bytes.
     pub block_cache_bytes: usize,
     /// Read-ahead of long scans, bytes.
     pub read_ahead_bytes: usize,
     /// Threads for blocking reads.
     pub read_threads: usize,
-    /// Deleted ranges are gathered for this long before their space is given back.
+    /// Deleted ranges are collected for at least this long before their space is reclaimed.
     pub reclaim_delay: Duration,
-    /// With fewer free bytes on the disk, deleted ranges are gathered for a second at most.
+    /// With fewer free bytes, or less than 2% of the disk free, space is reclaimed at once and more thoroughly.
     pub scarce_bytes: u64,
     /// How many table files stay open. Keeping all tables of a large store open would take memory, and file descriptors
     /// that clients need.
     pub open_tables_max: i32,
+    /// How many flushes and compactions can run at a time.
+    pub background_jobs: i32,
+    /// Divides the sizes of files, levels and memtables, so that a test with gigabytes has the files of terabytes.
+    pub size_divisor: u64,
 }
 
 impl Default for RocksOptions {
@@ -69,14 +85,28 @@ impl Default for RocksOptions {
             block_cache_bytes: 8 << 20,
             read_ahead_bytes: 1 << 20,
             read_threads: 2,
-            reclaim_delay: Duration::from_secs(30),
+            reclaim_delay: Duration::from_secs(10),
             scarce_bytes: 0,
             open_tables_max: 512,
+            background_jobs: 2,
+            size_divisor: 1,
         }
     }
 }
 
 impl RocksOptions {
+    pub(super) fn scaled(&self, bytes: u64) -> u64 {
+        bytes.div_ceil(self.size_divisor.max(1))
+    }
+
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.scaled(FILE_BYTES)
+    }
+
+    pub(super) fn compaction_bytes(&self) -> u64 {
+        self.scaled(COMPACTION_BYTES)
+    }
+
     /// The capacity of all log memtables together.
     pub(super) fn unflushed_bytes_max(&self) -> u64 {
         self.memtable_bytes as u64 * u64::from(self.memtables.unsigned_abs())
@@ -104,8 +134,8 @@ impl RocksOptions {
         // The size of one write of a flush. A commit waits behind it: 8 ms for the default of 1 MiB at 120 MB/s. At 128
         // KiB flushes are too slow beside many commits.
         options.set_writable_file_max_buffer_size(256 << 10);
-        // One flush and one compaction at a time: two cores serve three nodes.
-        options.set_max_background_jobs(2);
+        options.set_max_background_jobs(self.background_jobs);
+        options.set_max_manifest_file_size(MANIFEST_BYTES);
         options.set_max_open_files(self.open_tables_max);
         // Reads of blobs are mostly sequential: let the kernel read ahead.
         options.set_advise_random_on_open(false);
@@ -120,58 +150,71 @@ impl RocksOptions {
 
     /// Log entries: written once, in key order per group, deleted in ranges. Values go to blob files, so a compaction
     /// moves only keys.
-    pub(super) fn log_family(&self, memtables: Size) -> Options {
-        let mut options = self.table();
+    pub(super) fn log_family(&self, memtables: Size, cache: &Cache) -> Options {
+        let mut options = self.table(cache);
         options.set_write_buffer_size(memtables.bytes);
         options.set_max_write_buffer_number(memtables.count);
-        options.set_arena_block_size(512 << 10);
+        options.set_arena_block_size(self.scaled(512 << 10) as usize);
         options.set_enable_blob_files(true);
         options.set_min_blob_size(self.blob_bytes_min);
-        options.set_blob_file_size(BLOB_FILE_BYTES);
+        options.set_blob_file_size(self.file_bytes());
         options.set_blob_compression_type(DBCompressionType::None);
+        // With these settings the age cutoff alone starts and stops the collection (`reclaim::blobs`).
+        options.set_enable_blob_gc(true);
+        options.set_blob_gc_force_threshold(0.0);
+        options.set_blob_gc_age_cutoff(0.0);
         // Tables hold only keys: few of them, merged seldom.
         options.set_level_zero_file_num_compaction_trigger(8);
         options
     }
 
     /// Rows: small, often overwritten, so ordinary compaction.
-    pub(super) fn meta_family(&self, memtables: Size) -> Options {
-        let mut options = self.table();
-        let mut blocks = self.blocks();
+    pub(super) fn meta_family(&self, memtables: Size, cache: &Cache) -> Options {
+        let mut options = self.table(cache);
+        let mut blocks = Self::blocks(cache);
         // At a start, thousands of partitions look up rows that most of them lack. The filter spares these lookups a
         // block read.
         blocks.set_bloom_filter(BLOOM_BITS_PER_ROW, false);
+        blocks.set_partition_filters(true);
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size((self.memtable_bytes / 4).max(1 << 20));
         // These memtables flush together with the log's, so they need the log's highest count, which is its count at
         // opening. With fewer, writes would stall while most log memtables are free.
         options.set_max_write_buffer_number(memtables.count);
-        options.set_arena_block_size(128 << 10);
+        options.set_arena_block_size(self.scaled(128 << 10) as usize);
         options
     }
 
     /// The extents of the value log: few rows, often overwritten.
-    pub(super) fn extents_family(&self, memtables: Size) -> Options {
-        let mut options = self.table();
+    pub(super) fn extents_family(&self, memtables: Size, cache: &Cache) -> Options {
+        let mut options = self.table(cache);
         options.set_write_buffer_size(4 << 20);
         options.set_max_write_buffer_number(memtables.count);
-        options.set_arena_block_size(128 << 10);
+        options.set_arena_block_size(self.scaled(128 << 10) as usize);
         options
     }
 
-    fn blocks(&self) -> BlockBasedOptions {
+    fn blocks(cache: &Cache) -> BlockBasedOptions {
         let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&Cache::new_lru_cache(self.block_cache_bytes / 2));
+        blocks.set_block_cache(cache);
+        // Indexes are loaded into the cache in small partitions, so that their memory does not grow with the store.
+        blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        blocks.set_cache_index_and_filter_blocks(true);
+        // The tables of older releases have one large index, which would be too expensive to load for each read.
+        blocks.set_unpartitioned_pinning_tier(BlockBasedTablePinningTier::All);
         blocks
     }
 
-    fn table(&self) -> Options {
+    fn table(&self, cache: &Cache) -> Options {
         // The crate has no setter for this option. If RocksDB rejects the name there is no limit, which a test below
         // detects.
         let limit = format!("memtable_max_range_deletions={DELETED_RANGES_MAX}");
         let mut options = Options::default().get_options_from_string(limit).unwrap_or_default();
-        options.set_block_based_table_factory(&self.blocks());
-        // Batches come compressed or do not compress.
+        options.set_block_based_table_factory(&Self::blocks(cache));
+        options.set_target_file_size_base(self.scaled(TABLE_BYTES));
+        options.set_max_bytes_for_level_base(self.scaled(BASE_LEVEL_BYTES));
+        options.set_max_compaction_bytes(self.compaction_bytes());
+        // Entries are compressed before they reach the engine.
         options.set_compression_type(DBCompressionType::None);
         // Each flush adds a table to every family, and the single running compaction may be long. That must not slow
         // writes down.

@@ -1,199 +1,271 @@
-//! Frees the space of deleted ranges. Compacting a range drops the blob files that hold only dead values; if too much
-//! garbage remains in shared files, the oldest blob files are rewritten. The value log is swept afterwards.
-//! Invariant: runs on its own thread, one range at a time, and ends when the engine is dropped.
+//! Frees the disk space of deleted log entries (docs/adr/041).
+//!
+//! An entry is stored in a table, a blob file or the value log, depending on its size, and all logs share those files.
+//! The reclaimer collects deleted ranges, and processes them together in a pass. A pass compacts the tables of each
+//! range and sweeps the value log, which deletes the files without live data and counts the garbage in the others. If
+//! much garbage remains, the reclaimer rewrites files in steps that fit into the free space.
+//!
+//! The reclaimer runs on its own thread until the engine is dropped. It stores no progress, but finds unfinished work
+//! again after a start. A failure only delays the return of space.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rocksdb::{BottommostLevelCompaction, ColumnFamily, CompactOptions, DB};
+use parking_lot::{Condvar, Mutex};
+use rocksdb::DB;
 use tokio::time::Instant;
 
+use super::database::unflushed_bytes;
+use super::space::Space;
 use super::threads::Threads;
-use super::value_log::{Sweeper, ValueLog};
-use super::{RocksOptions, family};
+use super::value_log::{Rewriter, Sweeper, ValueLog};
+use super::{RocksOptions, device};
 use crate::{Error, Table};
 
-/// Blob files are rewritten when at least half of their bytes, and this many, are garbage.
-const GARBAGE_BYTES_MIN: u64 = 256 << 20;
-/// Share of the blob files, oldest first, that such a pass rewrites.
-const REWRITTEN_SHARE: &str = "0.5";
+mod blobs;
+mod tables;
 
-/// How long deleted ranges are gathered on a disk that is short of space.
-const SHORT_DELAY: Duration = Duration::from_secs(1);
+use blobs::BlobRewriter;
+use tables::{Compactor, DeletedRanges};
 
-/// A deleted range.
-pub(super) struct Range {
-    pub(super) table: Table,
-    pub(super) from: Bytes,
-    pub(super) to: Bytes,
+/// How often the reclaimer checks the disk, and how long one kind of work may run before the next gets its turn.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// With ample space, the next pass waits for at least this many times the work of the previous pass.
+const PASS_REST: u32 = 4;
+/// Space is scarce with less than this percentage of the disk free.
+const SCARCE_PERCENT: u64 = 2;
+/// Space counts as scarce for this much longer, so that a deletion is reclaimed completely even if its first files end
+/// the shortage.
+const SCARCE_LINGER: Duration = Duration::from_secs(60);
+/// Work that has failed is tried again after this time.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Status {
+    pub(super) reclaimable_bytes: u64,
+    pub(super) blob_bytes: u64,
+    pub(super) is_reclaiming: bool,
 }
 
-/// Tells how long to gather deleted ranges, by the space that is left on the disk of `path`.
-pub(super) fn delay(path: &Path, options: &RocksOptions) -> impl Fn() -> Duration + Send + use<> {
-    let path = path.to_owned();
-    let RocksOptions { reclaim_delay, scarce_bytes, .. } = *options;
-    move || match rustix::fs::statvfs(&path) {
-        Ok(device) if device.f_bavail * device.f_frsize < scarce_bytes => reclaim_delay.min(SHORT_DELAY),
-        _ => reclaim_delay,
+/// The engine's handle on the reclaimer's thread.
+pub(super) struct Reclaimer {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    stopping: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// The ranges for the next pass.
+    deleted: DeletedRanges,
+    /// When the first of those ranges arrived.
+    deleted_since: Option<Instant>,
+    status: Status,
+    is_stopping: bool,
+}
+
+impl State {
+    fn note_deleted(&mut self, table: Table, from: Bytes, to: Bytes) {
+        self.deleted.insert(table, from, to);
+        self.deleted_since.get_or_insert_with(Instant::now);
     }
 }
 
-pub(super) fn start(
-    threads: &Threads,
+impl Reclaimer {
+    pub(super) fn start(
+        threads: &Threads,
+        db: &Arc<DB>,
+        values: &Arc<ValueLog>,
+        path: &Path,
+        options: &RocksOptions,
+    ) -> Result<Self, Error> {
+        let shared = Arc::new(Shared::default());
+        shared.state.lock().status.is_reclaiming = true;
+        let worker = Worker {
+            shared: shared.clone(),
+            db: db.clone(),
+            path: path.to_owned(),
+            options: options.clone(),
+            compactor: Compactor::new(db.clone()),
+            blobs: BlobRewriter::new(db.clone(), path),
+            sweeper: Sweeper::new(db.clone(), values.clone()),
+            rewriter: Rewriter::new(db.clone(), values.clone()),
+            pass_work: Duration::ZERO,
+            scarce_at: None,
+            failed_at: None,
+        };
+        Ok(Reclaimer { shared, thread: Some(threads.spawn("storage-reclaim", move || worker.run())?) })
+    }
+
+    pub(super) fn note_deleted(&self, table: Table, from: Bytes, to: Bytes) {
+        self.shared.state.lock().note_deleted(table, from, to);
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let state = self.shared.state.lock();
+        Status { is_reclaiming: state.status.is_reclaiming || state.deleted_since.is_some(), ..state.status }
+    }
+
+    /// Ends the thread, and waits for it.
+    pub(super) fn stop(&mut self) {
+        self.shared.state.lock().is_stopping = true;
+        self.shared.stopping.notify_one();
+        if let Some(thread) = self.thread.take() {
+            let _reported_by_threads = thread.join();
+        }
+    }
+}
+
+impl Drop for Reclaimer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+struct Worker {
+    shared: Arc<Shared>,
     db: Arc<DB>,
-    values: Arc<ValueLog>,
-    ranges: Receiver<Range>,
-    delay: impl Fn() -> Duration + Send + 'static,
-) -> Result<JoinHandle<()>, Error> {
-    let mut sweeper = Sweeper::new(db.clone(), values);
-    let run = move || {
-        if let Err(error) = sweeper.count() {
-            tracing::warn!(%error, "cannot reclaim the disk space of deleted data until the node restarts");
+    path: PathBuf,
+    options: RocksOptions,
+    compactor: Compactor,
+    blobs: BlobRewriter,
+    sweeper: Sweeper,
+    rewriter: Rewriter,
+    /// The time spent on the current or last pass.
+    pass_work: Duration,
+    /// When space was last scarce.
+    scarce_at: Option<Instant>,
+    /// When the first failure since the last retry happened.
+    failed_at: Option<Instant>,
+}
+
+impl Worker {
+    fn run(mut self) {
+        self.attempt(Self::adjust_background_work);
+        for (from, to) in self.attempt(|worker, _| worker.compactor.gaps_between_logs()).unwrap_or_default() {
+            self.shared.state.lock().note_deleted(Table::Log, from, to);
         }
-        let mut again = sweeper.sweep();
-        while let Some(found) = gather(&ranges, &delay, again) {
-            if !found.is_empty() {
-                reclaim(&db, &found);
+
+        loop {
+            let has_more = self.round();
+            let mut state = self.shared.state.lock();
+            if !has_more && !state.is_stopping {
+                self.shared.stopping.wait_for(&mut state, INTERVAL.min(self.options.reclaim_delay));
             }
-            found.iter().for_each(|((_, from), to)| sweeper.note_deleted(from, to));
-            again = sweeper.sweep();
-        }
-    };
-    threads.spawn("storage-reclaim", run)
-}
-
-/// Deleted ranges by their start. All purges of a log report the same start, so they merge into one range.
-type Gathered = BTreeMap<(Table, Bytes), Bytes>;
-
-/// Collects ranges until `delay` after the first one, or with `now` only those already queued. `None` when the engine
-/// is gone. The delay is asked for again while they wait, since the disk may fill meanwhile.
-fn gather(ranges: &Receiver<Range>, delay: impl Fn() -> Duration, now: bool) -> Option<Gathered> {
-    let mut found = Gathered::new();
-    let mut note = |Range { table, from, to }: Range| {
-        let end = found.entry((table, from)).or_default();
-        *end = to.max(std::mem::take(end));
-    };
-    if !now {
-        note(ranges.recv().ok()?);
-    }
-    let began = Instant::now();
-    loop {
-        let left = if now { Duration::ZERO } else { delay().saturating_sub(began.elapsed()) };
-        match ranges.recv_timeout(left.min(SHORT_DELAY)) {
-            Ok(range) => note(range),
-            Err(RecvTimeoutError::Timeout) if left <= SHORT_DELAY => return Some(found),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return None,
+            if state.is_stopping {
+                return;
+            }
         }
     }
-}
 
-/// Compacts each range by itself, so that only the tables that hold its keys are rewritten. A failure costs space only.
-fn reclaim(db: &DB, ranges: &Gathered) {
-    for ((table, from), to) in ranges {
-        if let Some(family) = db.cf_handle(family(*table)) {
-            compact(db, family, Some(from), Some(to), BottommostLevelCompaction::Skip);
+    /// Gives each kind of work a turn. Returns whether any of them has more to do.
+    fn round(&mut self) -> bool {
+        if self.failed_at.take_if(|at| at.elapsed() >= RETRY_DELAY).is_some() {
+            self.sweeper.retry();
+            self.rewriter.retry();
         }
-    }
-    if let Some(log) = db.cf_handle(family(Table::Log))
-        && mostly_garbage(db, log)
-    {
-        rewrite(db, log);
-    }
-}
+        self.begin_pass();
 
-fn compact(
-    db: &DB,
-    family: &ColumnFamily,
-    from: Option<&Bytes>,
-    to: Option<&Bytes>,
-    bottom: BottommostLevelCompaction,
-) {
-    let mut options = CompactOptions::default();
-    options.set_bottommost_level_compaction(bottom);
-    // Flushes and automatic compactions go on meanwhile.
-    options.set_exclusive_manual_compaction(false);
-    db.compact_range_cf_opt(family, from, to, &options);
-}
-
-fn mostly_garbage(db: &DB, family: &ColumnFamily) -> bool {
-    let number = |name: &str| db.property_int_value_cf(family, name).ok().flatten().unwrap_or(0);
-    let garbage = number("rocksdb.live-blob-file-garbage-size");
-    garbage >= GARBAGE_BYTES_MIN && garbage >= number("rocksdb.live-blob-file-size") / 2
-}
-
-fn rewrite(db: &DB, family: &ColumnFamily) {
-    let switch = |on: &str| {
-        db.set_options_cf(
-            family,
-            &[("enable_blob_garbage_collection", on), ("blob_garbage_collection_age_cutoff", REWRITTEN_SHARE)],
-        )
-    };
-    match switch("true") {
-        // Compacted keys are in the bottom level, which RocksDB rewrites only when forced.
-        Ok(()) => compact(db, family, None, None, BottommostLevelCompaction::Force),
-        Err(error) => tracing::warn!(%error, "cannot enable garbage collection of RocksDB blob files"),
-    }
-    if let Err(error) = switch("false") {
-        tracing::warn!(%error, "cannot disable garbage collection of RocksDB blob files");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use model::GroupId;
-    use rocksdb::ColumnFamilyDescriptor;
-
-    use super::super::Size;
-    use super::super::value_log::EXTENTS;
-    use super::*;
-    use crate::keys;
-
-    #[test]
-    fn a_disk_that_is_short_of_space_gets_it_back_without_the_long_delay() {
-        let folder = tempfile::tempdir().unwrap();
-        let with = |scarce_bytes| delay(folder.path(), &RocksOptions { scarce_bytes, ..RocksOptions::default() });
-        assert_eq!(with(0)(), RocksOptions::default().reclaim_delay);
-
-        let (deleted, ranges) = std::sync::mpsc::channel();
-        deleted.send(Range { table: Table::Log, from: Bytes::new(), to: Bytes::new() }).unwrap();
         let began = Instant::now();
-        assert_eq!(gather(&ranges, with(u64::MAX), false).unwrap().len(), 1);
-        assert!(began.elapsed() < with(0)() / 2);
+        let is_in_pass = self.sweeper.has_work() || self.compactor.has_work();
+        let mut has_more = self.repeat(|worker, _| worker.sweeper.sweep_next());
+        has_more |= self.repeat(|worker, space| worker.compactor.compact_next(space));
+        if is_in_pass {
+            self.pass_work += began.elapsed();
+        }
+
+        self.attempt(Self::adjust_background_work);
+        // Until the sweep is complete, a file can seem to hold live values although all of them are deleted.
+        has_more |= !self.sweeper.has_work() && self.repeat(|worker, space| worker.rewriter.rewrite_next(space));
+
+        let blobs = self.blobs.usage();
+        let status = Status {
+            reclaimable_bytes: self.compactor.garbage_bytes() + blobs.garbage + self.rewriter.garbage_bytes(),
+            blob_bytes: blobs.total,
+            is_reclaiming: has_more || self.blobs.is_advancing(),
+        };
+        self.shared.state.lock().status = status;
+        has_more
     }
 
-    #[test]
-    fn bottom_level_files_are_rewritten_without_their_garbage() {
-        let folder = tempfile::tempdir().unwrap();
-        let options = RocksOptions::default();
-        let size = Size { bytes: 32 << 20, count: 4 };
-        let families = [
-            ColumnFamilyDescriptor::new(EXTENTS, options.extents_family(size)),
-            ColumnFamilyDescriptor::new(family(Table::Log), options.log_family(size)),
-        ];
-        let db = DB::open_cf_descriptors(&options.database(false), folder.path(), families).unwrap();
-        let log = db.cf_handle(family(Table::Log)).unwrap();
-        let [gone, stays] = [1, 2].map(GroupId);
-        // Every file has values of both groups.
-        for index in 0..1_000 {
-            for group in [gone, stays] {
-                db.put_cf(log, keys::log(group, index, 1), [7; 32 << 10]).unwrap();
+    /// Calls `step` while it returns true, for at most `INTERVAL`. Returns whether the time ran out.
+    fn repeat(&mut self, step: impl Fn(&mut Self, Space) -> Result<bool, Error>) -> bool {
+        let began = Instant::now();
+        while began.elapsed() < INTERVAL && !self.shared.state.lock().is_stopping {
+            if self.attempt(&step) != Some(true) {
+                return false;
             }
         }
-        db.flush_cf(log).unwrap();
-        let from = keys::log_from(gone, 0);
-        let to = keys::log_end(gone);
-        db.delete_range_cf(log, &from, &to).unwrap();
-        reclaim(&db, &[((Table::Log, from), to)].into());
-        let garbage = || db.property_int_value_cf(log, "rocksdb.live-blob-file-garbage-size").unwrap().unwrap();
-        let before = garbage();
-        assert!(before > 16 << 20, "{before}");
-        rewrite(&db, log);
-        assert!(garbage() <= before * 2 / 3, "{before} bytes, now {}", garbage());
+        true
+    }
+
+    /// Calls `step` with the current state of the disk. Logs at most one failure per `RETRY_DELAY`.
+    fn attempt<T>(&mut self, step: impl Fn(&mut Self, Space) -> Result<T, Error>) -> Option<T> {
+        let result = self.measure_space().and_then(|space| step(self, space));
+        if let (Err(error), None) = (&result, self.failed_at) {
+            tracing::warn!(%error, "cannot reclaim the disk space of deleted data yet");
+            self.failed_at = Some(Instant::now());
+        }
+        result.ok()
+    }
+
+    fn measure_space(&mut self) -> Result<Space, Error> {
+        let disk = device::capacity(&self.path)?;
+        let scarce_bytes = self.options.scarce_bytes;
+        if disk.free < scarce_bytes.max(disk.total / 100 * SCARCE_PERCENT) {
+            self.scarce_at = Some(Instant::now());
+        }
+
+        Ok(Space {
+            spare_bytes: disk.free.saturating_sub(unflushed_bytes(&self.db)),
+            compaction_bytes: self.compactor.compaction_bytes(self.options.compaction_bytes()),
+            file_bytes: self.options.file_bytes(),
+            is_scarce: self.is_scarce(),
+            relief_bytes: (disk.free < scarce_bytes).then_some(scarce_bytes / 2),
+        })
+    }
+
+    fn is_scarce(&self) -> bool {
+        self.scarce_at.is_some_and(|at| at.elapsed() < SCARCE_LINGER)
+    }
+
+    /// Takes the collected ranges, if the previous pass has ended and they have waited long enough.
+    fn begin_pass(&mut self) {
+        if self.sweeper.has_work() || self.compactor.has_work() {
+            return;
+        }
+        let delay = if self.is_scarce() {
+            self.options.reclaim_delay.min(INTERVAL)
+        } else {
+            self.options.reclaim_delay.max(self.pass_work * PASS_REST)
+        };
+
+        let mut state = self.shared.state.lock();
+        if state.deleted_since.take_if(|since| since.elapsed() >= delay).is_none() {
+            return;
+        }
+        state.status.is_reclaiming = true;
+        let deleted = std::mem::take(&mut state.deleted);
+        drop(state);
+
+        self.pass_work = Duration::ZERO;
+        for (table, from, to) in deleted.iter() {
+            self.sweeper.note_deleted(from, to);
+            self.compactor.note_deleted(table, from.clone(), to.clone());
+        }
+    }
+
+    /// Fits the work of RocksDB's own threads to the free space.
+    fn adjust_background_work(&mut self, space: Space) -> Result<(), Error> {
+        self.compactor.pause_if_too_large(space)?;
+        self.blobs.adjust(space)
     }
 }

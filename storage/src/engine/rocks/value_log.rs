@@ -4,36 +4,41 @@
 //! pointers into it are durably gone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, OpenOptions, read_dir, remove_file};
+use std::fs::{File, OpenOptions, remove_file};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::buffer::spare_capacity;
 use rustix::io::{pread, retry_on_intr};
-use serde::{Deserialize, Serialize};
 
+use super::database::owner;
+use super::device::file_numbers;
+use super::space::Usage;
 use crate::{Error, codec};
 
+mod extents;
+mod rewrite;
 mod sweep;
+mod tallies;
+#[cfg(test)]
+mod tests;
 
+use extents::{Extent, row_key};
+pub(super) use rewrite::Rewriter;
 pub(super) use sweep::Sweeper;
+use tallies::{Tallies, Tally};
 
-const SUFFIX: &str = ".values";
-/// A new file begins at this size. Equal to `BLOB_FILE_BYTES`, for the same reason.
-const FILE_BYTES: u64 = 16 << 20;
+pub(super) const SUFFIX: &str = ".values";
 /// The write buffer shrinks back to this capacity after a large entry.
 const BUFFER_BYTES_KEPT: usize = 8 << 20;
 /// Files kept open for readers.
 const OPEN_MAX: usize = 64;
-/// The column family of the [`Extent`] rows.
-pub(super) const EXTENTS: &str = "default";
-/// The length of a key's owner: the group id that the key begins with.
-const OWNER_BYTES: usize = 4;
 
 /// The location of a value. RocksDB stores it as `MARK` followed by the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,39 +76,25 @@ impl Pointer {
     }
 }
 
-/// The values of one group's log in one file. Their keys lie in `first..=last`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Extent {
-    first: Vec<u8>,
-    last: Vec<u8>,
-    /// Includes deleted values.
-    bytes: u64,
-}
-
-/// The totals of one file's extents.
-#[derive(Clone, Copy, Debug, Default)]
-struct Tally {
-    /// The number of extents: one per group.
-    owners: usize,
-    extent_bytes: u64,
-    file_bytes: u64,
-}
-
 /// The files of the value log.
 pub(super) struct ValueLog {
     folder: PathBuf,
+    /// A new file begins at this size.
+    file_bytes: u64,
     /// The number of the newest file at opening.
     newest_before: u64,
-    head: Mutex<Head>,
+    /// Takes the values of commits.
+    head: Mutex<Appender>,
+    tallies: Mutex<Tallies>,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
     ends: AtomicBool,
 }
 
-/// The file that takes new values. Commits and the sweeper's moves hold its lock, so that a move cannot bring back a
-/// deleted value.
+/// Writes values to one file after another. Commits and the rewriter each have their own, so that an extent never
+/// spans from the oldest entries of a log to the newest.
 #[derive(Default)]
-pub(super) struct Head {
-    /// The file's number; until the first write, that of the previous process's last file.
+pub(super) struct Appender {
+    /// The number of the current file, or 0 if there is none.
     number: u64,
     file: Option<File>,
     /// Bytes written to the file.
@@ -113,14 +104,9 @@ pub(super) struct Head {
     extents: BTreeMap<Vec<u8>, Extent>,
     /// The owners that have values in the buffer.
     touched: BTreeSet<Vec<u8>>,
-    /// The tallies of all files, by file number.
-    tallies: BTreeMap<u64, Tally>,
-    /// The owners whose whole log was deleted since the last sweep, each with the head's number at that time. A
-    /// recreated log has no value in older files.
-    destroyed: BTreeMap<Vec<u8>, u64>,
 }
 
-impl Head {
+impl Appender {
     /// Buffers a value and returns its encoded pointer. Write the pointer to RocksDB only after `finish` has succeeded.
     pub(super) fn add(&mut self, key: &[u8], parts: &[Bytes]) -> Vec<u8> {
         let start = self.buffer.len();
@@ -141,48 +127,6 @@ impl Head {
         self.touched.insert(owner(key).to_vec());
         pointer.encode()
     }
-
-    /// Records a range deletion if it removes a whole log.
-    pub(super) fn delete(&mut self, from: &[u8], to: &[u8]) {
-        if owner(from) != owner(to) && from.iter().skip(OWNER_BYTES).all(|byte| *byte == 0) {
-            self.destroyed.insert(owner(from).to_vec(), self.number);
-        }
-    }
-
-    /// Removes and returns the entries of `destroyed` for the owners in `from..=to`.
-    fn take_destroyed(&mut self, from: &[u8], to: &[u8]) -> BTreeMap<Vec<u8>, u64> {
-        self.destroyed.extract_if(from.to_vec()..=to.to_vec(), |_, _| true).collect()
-    }
-
-    /// Writes and syncs the buffered values. Returns the changed extent rows, to be written in one batch with the
-    /// pointers.
-    ///
-    /// # Errors
-    /// `Io`, `Full`. The file then takes no more values, since a later sync does not restore what a failed sync lost.
-    pub(super) fn finish(&mut self) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        let buffer = std::mem::take(&mut self.buffer);
-        let touched = std::mem::take(&mut self.touched);
-        if let Some(file) = self.file.take_if(|_| !buffer.is_empty()) {
-            let written = file.write_all_at(&buffer, self.end).and_then(|()| file.sync_data());
-            written.map_err(|error| failed(self.number, &error))?;
-            self.file = Some(file);
-            self.end += buffer.len() as u64;
-        }
-        if !touched.is_empty() {
-            let extent_bytes = self.extents.values().map(|extent| extent.bytes).sum();
-            self.tallies.insert(self.number, Tally { owners: self.extents.len(), extent_bytes, file_bytes: self.end });
-        }
-        self.buffer = buffer;
-        self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_BYTES_KEPT);
-        let row = |owner: Vec<u8>| Some((row_key(self.number, &owner), codec::encode(self.extents.get(&owner)?)));
-        Ok(touched.into_iter().filter_map(row).collect())
-    }
-
-    /// Files with a lower number than this take no more values.
-    fn complete(&self) -> u64 {
-        self.number + u64::from(self.file.is_none())
-    }
 }
 
 impl ValueLog {
@@ -190,48 +134,89 @@ impl ValueLog {
     ///
     /// # Errors
     /// `Io`.
-    pub(super) fn open(folder: &Path) -> Result<Self, Error> {
-        let mut log = ValueLog {
+    pub(super) fn open(folder: &Path, file_bytes: u64) -> Result<Self, Error> {
+        let newest_before = file_numbers(folder, SUFFIX)?.last().copied().unwrap_or(0);
+        Ok(ValueLog {
             folder: folder.to_owned(),
-            newest_before: 0,
+            file_bytes,
+            newest_before,
             head: Mutex::default(),
+            tallies: Mutex::new(Tallies::new(newest_before)),
             open: Mutex::default(),
             ends: AtomicBool::default(),
-        };
-        log.newest_before = log.numbers()?.last().copied().unwrap_or(0);
-        log.head().number = log.newest_before;
-        Ok(log)
+        })
     }
 
-    /// Tells the sweeper to stop, because the store is closing.
+    /// Interrupts the sweeper and the rewriter, because the store is closing.
     pub(super) fn end(&self) {
         self.ends.store(true, Ordering::Relaxed);
     }
 
-    /// Locks the head. Hold the lock while writing to the log table.
-    pub(super) fn head(&self) -> MutexGuard<'_, Head> {
+    fn is_ending(&self) -> bool {
+        self.ends.load(Ordering::Relaxed)
+    }
+
+    /// Locks the head. Hold the lock while writing to the log table, so that a rewrite cannot bring back a deleted
+    /// value.
+    pub(super) fn head(&self) -> MutexGuard<'_, Appender> {
         self.head.lock()
     }
 
-    /// Makes sure that there is a file to which values can be added.
+    /// The bytes of all files. `None` until the files of earlier processes are counted.
+    pub(super) fn usage(&self) -> Option<Usage> {
+        self.tallies.lock().usage()
+    }
+
+    /// Makes sure that `appender` has a file to which values can be added.
     ///
     /// # Errors
     /// `Io`, `Full`.
-    pub(super) fn prepare(&self, head: &mut Head) -> Result<(), Error> {
-        if head.file.is_some() && head.end < FILE_BYTES {
+    pub(super) fn prepare(&self, appender: &mut Appender) -> Result<(), Error> {
+        if appender.file.is_some() && appender.end < self.file_bytes {
             return Ok(());
         }
-        let number = head.number + 1;
-        // A number is never reused: its file may exist even after a failure.
-        head.number = number;
-        head.file = None;
-        head.end = 0;
-        head.extents = BTreeMap::new();
+        self.seal(appender);
+
+        let number = self.tallies.lock().add_file();
+        appender.number = number;
         let made = OpenOptions::new().write(true).create_new(true).open(self.path(number));
         // Sync the folder, so that the directory entry is as durable as the values.
         let made = made.and_then(|file| File::open(&self.folder)?.sync_all().map(|()| file));
-        head.file = Some(made.map_err(|error| failed(number, &error))?);
+        appender.file = Some(made.map_err(|error| failed(number, &error))?);
         Ok(())
+    }
+
+    /// Writes and syncs the buffered values. Returns the changed extent rows, to be written in one batch with the
+    /// pointers.
+    ///
+    /// # Errors
+    /// `Io`, `Full`. The file then takes no more values, since a later sync does not restore what a failed sync lost.
+    pub(super) fn finish(&self, appender: &mut Appender) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        let mut buffer = std::mem::take(&mut appender.buffer);
+        let touched = std::mem::take(&mut appender.touched);
+        if let Some(file) = appender.file.take_if(|_| !buffer.is_empty()) {
+            let written = file.write_all_at(&buffer, appender.end).and_then(|()| file.sync_data());
+            written.map_err(|error| failed(appender.number, &error))?;
+            appender.file = Some(file);
+            appender.end += buffer.len() as u64;
+            self.tallies.lock().update(appender.number, |tally| {
+                *tally =
+                    Tally { extents: appender.extents.len(), extent_bytes: appender.end, file_bytes: appender.end };
+            });
+        }
+        buffer.clear();
+        buffer.shrink_to(BUFFER_BYTES_KEPT);
+        appender.buffer = buffer;
+
+        let row =
+            |owner: Vec<u8>| Some((row_key(appender.number, &owner), codec::encode(appender.extents.get(&owner)?)));
+        Ok(touched.into_iter().filter_map(row).collect())
+    }
+
+    /// Ends the current file of `appender`. All pointers into that file must be in RocksDB already.
+    fn seal(&self, appender: &mut Appender) {
+        self.tallies.lock().seal(appender.number);
+        *appender = Appender { buffer: std::mem::take(&mut appender.buffer), ..Appender::default() };
     }
 
     /// Reads a value. `None` if the file is gone, which means that the value was moved or deleted.
@@ -258,7 +243,7 @@ impl ValueLog {
         }
         let file = Arc::new(File::open(self.path(number))?);
         if open.len() >= OPEN_MAX {
-            open.clear();
+            open.pop_first();
         }
         open.insert(number, file.clone());
         Ok(file)
@@ -267,7 +252,7 @@ impl ValueLog {
     fn remove(&self, number: u64) -> Result<(), Error> {
         match remove_file(self.path(number)) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(number, &error)),
-            _ => drop(self.head().tallies.remove(&number)),
+            _ => self.tallies.lock().remove(number),
         }
         // Close the file last: until it is removed, a reader may open it again.
         self.open.lock().remove(&number);
@@ -278,14 +263,9 @@ impl ValueLog {
         self.folder.join(format!("{number:08}{SUFFIX}"))
     }
 
-    /// The numbers of all files, in order.
-    fn numbers(&self) -> Result<Vec<u64>, Error> {
-        let files = read_dir(&self.folder).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let files = files.map_err(|error| Error::Io(format!("{}: {error}", self.folder.display())))?;
-        let number = |name: &str| name.strip_suffix(SUFFIX)?.parse().ok();
-        let mut numbers: Vec<u64> = files.iter().filter_map(|file| number(file.file_name().to_str()?)).collect();
-        numbers.sort_unstable();
-        Ok(numbers)
+    /// When the newest value of a file was committed. The rewriter keeps this time when it moves values.
+    fn written_at(&self, number: u64) -> Option<SystemTime> {
+        self.path(number).metadata().ok()?.modified().ok()
     }
 }
 
@@ -301,16 +281,6 @@ fn read_at(file: &File, pointer: &Pointer) -> io::Result<Vec<u8>> {
     // A vector may have more capacity than was asked for.
     value.truncate(pointer.value_bytes());
     Ok(value)
-}
-
-/// The group id that a key begins with.
-fn owner(key: &[u8]) -> &[u8] {
-    key.get(..OWNER_BYTES).unwrap_or(key)
-}
-
-/// The key of an [`Extent`] row.
-fn row_key(number: u64, owner: &[u8]) -> Vec<u8> {
-    [owner, &number.to_be_bytes()].concat()
 }
 
 fn failed(number: u64, error: &io::Error) -> Error {
