@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use model::planted::{self, Bug};
-use model::{GroupId, NodeId};
+use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::peer::Peers;
@@ -25,8 +25,9 @@ const LEASE_LEFT: Duration = Duration::from_millis(500);
 const TURN: Duration = Duration::from_millis(250);
 /// Limits the campaigns per check, so that the death of a node with thousands of leaders does not stall this one.
 const CAMPAIGNS_PER_CHECK: usize = 128;
-/// The time limit for transferring all leaderships.
-const LEAVE: Duration = Duration::from_millis(700);
+/// The time limit for transferring all leaderships. Waking a group, inviting the successor, electing it and hearing of
+/// the result take three to four round trips of up to 250 ms, and several fsyncs.
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Campaigns in groups whose leader is dead. Never returns.
 pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
@@ -84,14 +85,17 @@ impl Orphan {
 pub async fn leave(router: &Router) {
     let handing = rafts(router).into_iter().filter_map(|raft| {
         let status = raft.status_now();
-        let to = candidate(router, raft.id(), &status, 0).filter(|_| status.is_leader)?;
+        if !status.is_leader {
+            return None;
+        }
+        let to = successor(router, raft.id(), &status, |voter| raft.is_caught_up(voter) == Ok(false))?;
         Some(async move {
             if let Err(error) = raft.transfer_leader(to).await {
                 tracing::debug!(group = raft.id().0, %error, "leadership transfer failed");
             }
         })
     });
-    let _in_time_or_not = timeout(LEAVE, join_all(handing)).await;
+    let _in_time_or_not = timeout(LEAVE_TIMEOUT, join_all(handing)).await;
 }
 
 fn rafts(router: &Router) -> Vec<raft::Group> {
@@ -99,11 +103,64 @@ fn rafts(router: &Router) -> Vec<raft::Group> {
     router.controller().into_iter().chain(partitions).collect()
 }
 
-/// The candidate of this turn among the live followers that are not stopping. The group id spreads the leaderships of
-/// one node over the others.
+/// The best follower to take over from this node. A backlog counts more than a slow node or a cut link, because the
+/// group accepts no writes until the successor has the whole log.
+fn successor(
+    router: &Router,
+    group: GroupId,
+    status: &raft::Status,
+    has_backlog: impl Fn(ReplicaId) -> bool,
+) -> Option<NodeId> {
+    let behind = router.behind(group);
+    let rank = |voter: &ReplicaId| {
+        let node = voter.node();
+        let has_fault = router.verdicts().of(node).fault.is_some() || !router.cut_from(node).is_empty();
+        (has_backlog(*voter), behind.contains(&node), has_fault)
+    };
+    eligible_followers(router, group, status).into_iter().min_by_key(rank).map(ReplicaId::node)
+}
+
+/// The follower that campaigns in this turn.
 fn candidate(router: &Router, group: GroupId, status: &raft::Status, turn: usize) -> Option<NodeId> {
-    let voters = status.voters.iter().map(|replica| replica.node());
-    let living: Vec<NodeId> =
-        voters.filter(|node| Some(*node) != status.leader && router.takes_leaderships(*node)).collect();
-    living.get((group.0 as usize + turn) % living.len().max(1)).copied()
+    let followers = eligible_followers(router, group, status);
+    followers.get(turn % followers.len().max(1)).map(|voter| voter.node())
+}
+
+/// The followers that can take a leadership. Their order depends on the group id, which spreads the leaderships of one
+/// node over the others.
+fn eligible_followers(router: &Router, group: GroupId, status: &raft::Status) -> Vec<ReplicaId> {
+    let is_eligible = |node: NodeId| Some(node) != status.leader && router.takes_leaderships(node);
+    let mut followers: Vec<ReplicaId> =
+        status.voters.iter().copied().filter(|voter| is_eligible(voter.node())).collect();
+    let first = group.0 as usize % followers.len().max(1);
+    followers.rotate_left(first);
+    followers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::router::{NodeFault, PeerState, ProgressReport, Verdict};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopping_leader_prefers_a_successor_without_a_backlog_or_a_fault() {
+        let router = Router::new(NodeId(1), Duration::from_millis(500));
+        for node in [2, 3] {
+            router.heard(NodeId(node), PeerState::default(), None);
+        }
+        let voters = (1..=3).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
+        let status = raft::Status { leader: Some(NodeId(1)), voters, ..raft::Status::default() };
+        let successors = |with_backlog: &[u32]| {
+            let has_backlog = |voter: ReplicaId| with_backlog.contains(&voter.node().0);
+            [10, 11].map(|group| successor(&router, GroupId(group), &status, has_backlog).unwrap().0)
+        };
+        assert_eq!(successors(&[]), [2, 3]);
+        assert_eq!(successors(&[2]), [3, 3]);
+        assert_eq!(successors(&[2, 3]), [2, 3]);
+
+        let verdict = Verdict { fault: Some(NodeFault::Starved), ..Verdict::default() };
+        router.verdicts().record(NodeId(3), ProgressReport { verdict, ..ProgressReport::default() });
+        assert_eq!(successors(&[]), [2, 2]);
+        assert_eq!(successors(&[2]), [3, 3]);
+    }
 }
