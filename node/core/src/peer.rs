@@ -50,7 +50,7 @@ use model::{GroupId, NodeId};
 use parking_lot::Mutex;
 use raft::{Lane, TransportError};
 use tokio::sync::SetOnce;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::rpc::questions::Question;
 use crate::seams::formats::{BASELINE, V19};
@@ -68,6 +68,10 @@ use messages::{BootstrapRequest, BootstrapResponse};
 const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a starting node waits for the first heartbeat of a running node, which has to connect anew.
 const FIRST_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much longer an overdue request waits each time that its link is found to be receiving a response.
+const DEADLINE_EXTENSION: Duration = Duration::from_secs(5);
+/// Limits the extensions, because the responses on a busy link may all belong to other requests.
+const DEADLINE_EXTENSIONS_MAX: u32 = 60;
 /// Makes a probe larger than a jumbo frame, so that it fails on a path that drops full-size packets.
 static PROBE_PADDING: [u8; 9 << 10] = [0; 9 << 10];
 
@@ -210,6 +214,31 @@ impl Peers {
         let pair = self.pair(to);
         let answer = pair.queue.get_or_init(|| self.link(to, hello::Lane::Queue)).request(request);
         Box::pin(async move { answer.await.map(|frame| (frame.head, frame.body)) })
+    }
+
+    /// Waits for the `response` to a request that [`Self::queue`] has sent to `node`. Returns `None` at `deadline`,
+    /// unless a slow link is still carrying a response, which may be this one or one ahead of it.
+    pub(crate) async fn await_queue_response<T>(
+        &self,
+        node: NodeId,
+        mut deadline: Instant,
+        mut response: impl Future<Output = T> + Unpin,
+    ) -> Option<T> {
+        for _ in 0..=DEADLINE_EXTENSIONS_MAX {
+            if let Ok(response) = timeout_at(deadline, &mut response).await {
+                return Some(response);
+            }
+            if !self.is_receiving_queue_response(node) {
+                break;
+            }
+            deadline += DEADLINE_EXTENSION;
+        }
+        None
+    }
+
+    fn is_receiving_queue_response(&self, node: NodeId) -> bool {
+        let links = self.links.lock();
+        links.get(&node).and_then(|pair| pair.queue.get()).is_some_and(Link::is_receiving)
     }
 
     /// Sends a batch of interests and messages to `to`, whose format must have that lane.

@@ -72,6 +72,8 @@ struct State {
     format: AtomicU16,
     next_id: AtomicU64,
     queued_bytes: AtomicUsize,
+    /// How many responses have arrived only in part, at most one on each connection.
+    partial_responses: AtomicUsize,
     /// The bytes that remain of `MAIN_WINDOW_BYTES`.
     main_window: Arc<Semaphore>,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Frame, Failure>>>>,
@@ -130,6 +132,7 @@ impl Link {
             format: AtomicU16::new(BASELINE),
             next_id: AtomicU64::new(1),
             queued_bytes: AtomicUsize::new(0),
+            partial_responses: AtomicUsize::new(0),
             main_window: Arc::new(Semaphore::new(MAIN_WINDOW_BYTES)),
             waiting: Mutex::default(),
             last_error: Mutex::new("not connected yet".to_owned()),
@@ -150,6 +153,11 @@ impl Link {
 
     pub fn is_up(&self) -> bool {
         self.state.up.load(Ordering::Acquire)
+    }
+
+    /// Whether a response is arriving. If its bytes stop, the connection is closed within seconds.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.state.partial_responses.load(Ordering::Relaxed) > 0
     }
 
     /// When the other node last refused a TCP connection.
@@ -256,6 +264,7 @@ impl State {
     /// Notes why there is no connection; says so in the log when the reason is new.
     fn down(&self, reason: String) {
         self.up.store(false, Ordering::Release);
+        self.partial_responses.store(0, Ordering::Relaxed);
         let mut last_error = self.last_error.lock();
         if *last_error != reason {
             tracing::info!(node = self.to.0, lane = ?self.lane, reason, "no connection to a node");
@@ -378,7 +387,9 @@ async fn read_answers(state: &State, reader: impl AsyncRead + Unpin) -> io::Resu
         if length == 0 && state.has_keepalives() {
             continue;
         }
+        state.partial_responses.fetch_add(1, Ordering::Relaxed);
         let frame = read_rest(&mut reader, length).await?;
+        state.partial_responses.fetch_sub(1, Ordering::Relaxed);
         let Some(sender) = state.waiting.lock().remove(&frame.id) else { continue };
         let answer = match frame.kind {
             Kind::Failure => Err(Failure::Refused(RemoteError::decode(&frame.head))),

@@ -173,6 +173,19 @@ async fn bulk_requests_and_responses_do_not_delay_another_group() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deadline_is_extended_only_while_a_response_is_arriving() {
+    let nodes = TwoNodes::connect(Formats::OURS).await;
+    let deadline = Instant::now() + 20 * SECOND;
+    assert_eq!(nodes.peers.await_queue_response(OTHER, deadline, nodes.send(1, LARGE)).await, Some(Ok(())));
+    assert!(deadline.elapsed() > DEADLINE_EXTENSION);
+
+    let _whole_budget = nodes.budget.acquire_many(BUDGET_BYTES as u32).await.unwrap();
+    let deadline = Instant::now() + 20 * SECOND;
+    assert_eq!(nodes.peers.await_queue_response(OTHER, deadline, nodes.send(1, 1)).await, None);
+    assert!(deadline.elapsed() < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_group_keeps_its_order_across_both_connections() {
     let nodes = TwoNodes::connect(Formats::OURS).await;
     let requests = [120_000, 20_000, 1, 300_000, 2, 200_000, 3].map(|bytes| (1, bytes));

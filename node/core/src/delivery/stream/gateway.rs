@@ -16,7 +16,7 @@ use model::controller::topology::{KindRefusal, LogOperation};
 use model::level::{Level, LevelTooLow};
 use model::stream::{Condition, Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
 use model::subject;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
 
@@ -425,9 +425,10 @@ impl StreamGateway {
                 *attempts += 1;
                 let response = self.context().send_to_leader(leader, stream.group(), request.clone(), parts.clone());
                 // A large response may take long on a slow link, where a retry would only queue another copy behind it.
-                match timeout_at(until.max(Instant::now() + ATTEMPT_TIMEOUT), response).await {
-                    Ok(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
-                    Ok(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
+                let deadline = until.max(Instant::now() + ATTEMPT_TIMEOUT);
+                match self.context().peers.await_queue_response(leader, deadline, response).await {
+                    Some(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
+                    Some(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
                         CallError::Retry => {}
                         CallError::Refused(refusal) => {
                             // The leader rejects a Redis group command on a cursor with leases with `Exists`. The check
