@@ -45,7 +45,7 @@ use value_log::{Appender, Pointer, ValueLog};
 const READ_AHEAD_FROM: usize = 256 << 10;
 /// Values of at least this many bytes may go to the value log.
 const LARGE_VALUE: usize = 4 << 10;
-/// How often a read starts over because the reclaimer removed a value log file under it. Then the file counts as missing.
+/// How often a read starts over because a value log file was removed under it. Then the file counts as missing.
 const ATTEMPTS: usize = 100;
 /// With this many bytes of blobs, memtables keep their full size. RocksDB copies its list of blob files at each flush,
 /// and small flushes would make that list four times as long.

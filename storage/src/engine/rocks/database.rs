@@ -1,6 +1,6 @@
 //! Small helpers for RocksDB's API: column families, properties, key ranges and errors.
 
-use rocksdb::{ColumnFamily, DB, ErrorKind, IteratorMode, ReadOptions};
+use rocksdb::{ColumnFamily, DB, ErrorKind, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
 
 use crate::{Error, Table};
 
@@ -39,6 +39,18 @@ pub(super) fn property_sum(db: &DB, name: &str) -> u64 {
 
 pub(super) fn unflushed_bytes(db: &DB) -> u64 {
     property_sum(db, "rocksdb.cur-size-all-mem-tables")
+}
+
+/// How many flushes and compactions have failed. RocksDB counts them all in its default column family.
+pub(super) fn background_errors(db: &DB) -> u64 {
+    property(db, EXTENTS, "rocksdb.background-errors")
+}
+
+/// Writes without a sync, and fails instead of stalling: a stall after a failed flush could block all commits for ever.
+pub(super) fn try_write(db: &DB, batch: WriteBatch) -> Result<(), Error> {
+    let mut options = WriteOptions::default();
+    options.set_no_slowdown(true);
+    db.write_opt(batch, &options).map_err(error)
 }
 
 /// Changes options of the log's column family. Each call writes and syncs an options file.

@@ -16,11 +16,9 @@ const BLOOM_BITS_PER_ROW: f64 = 10.0;
 /// mounted with `discard` the deletion delays every commit: 14 ms for 64 MiB.
 const FILE_BYTES: u64 = 16 << 20;
 
-/// A compaction keeps its inputs until it ends. These three sizes keep its output well below the space that is left
-/// when a node begins to reject writes.
-const TABLE_BYTES: u64 = 8 << 20;
-const BASE_LEVEL_BYTES: u64 = 32 << 20;
-const COMPACTION_BYTES: u64 = 64 << 20;
+/// The bounds of a compaction's size. Smaller compactions would need too many tables.
+const COMPACTION_BYTES_MIN: u64 = 8 << 20;
+const COMPACTION_BYTES_MAX: u64 = 64 << 20;
 
 /// A start replays the manifest, which by default grows to 1 GiB. RocksDB raises this limit if the list of live files
 /// alone comes close to it.
@@ -103,8 +101,11 @@ impl RocksOptions {
         self.scaled(FILE_BYTES)
     }
 
+    /// A compaction keeps its inputs until it ends, so its output must fit into the space that is left when the node
+    /// rejects writes.
     pub(super) fn compaction_bytes(&self) -> u64 {
-        self.scaled(COMPACTION_BYTES)
+        let fitting = if self.scarce_bytes == 0 { u64::MAX } else { self.scarce_bytes / 8 };
+        fitting.clamp(self.scaled(COMPACTION_BYTES_MIN), self.scaled(COMPACTION_BYTES_MAX))
     }
 
     /// The capacity of all log memtables together.
@@ -122,7 +123,7 @@ impl RocksOptions {
         // stale records, and drops a log that follows a gap. So every sequence number must be in the write-ahead log:
         // clippy.toml forbids writes that bypass it, and ingested files. Check facebook/rocksdb#12918 at each upgrade.
         options.set_recycle_log_file_num(self.recycled_wal_files);
-        options.set_max_total_wal_size(self.wal_bytes_max);
+        options.set_max_total_wal_size(self.scaled(self.wal_bytes_max));
         // All column families flush together, which starts one new write-ahead log. Separate flushes in quick
         // succession leave a short log between them, and truncating a recycled file to that length delays every commit
         // by 20 ms.
@@ -177,7 +178,7 @@ impl RocksOptions {
         blocks.set_bloom_filter(BLOOM_BITS_PER_ROW, false);
         blocks.set_partition_filters(true);
         options.set_block_based_table_factory(&blocks);
-        options.set_write_buffer_size((self.memtable_bytes / 4).max(1 << 20));
+        options.set_write_buffer_size(self.scaled((self.memtable_bytes as u64 / 4).max(1 << 20)) as usize);
         // These memtables flush together with the log's, so they need the log's highest count, which is its count at
         // opening. With fewer, writes would stall while most log memtables are free.
         options.set_max_write_buffer_number(memtables.count);
@@ -188,7 +189,7 @@ impl RocksOptions {
     /// The extents of the value log: few rows, often overwritten.
     pub(super) fn extents_family(&self, memtables: Size, cache: &Cache) -> Options {
         let mut options = self.table(cache);
-        options.set_write_buffer_size(4 << 20);
+        options.set_write_buffer_size(self.scaled(4 << 20) as usize);
         options.set_max_write_buffer_number(memtables.count);
         options.set_arena_block_size(self.scaled(128 << 10) as usize);
         options
@@ -211,8 +212,8 @@ impl RocksOptions {
         let limit = format!("memtable_max_range_deletions={DELETED_RANGES_MAX}");
         let mut options = Options::default().get_options_from_string(limit).unwrap_or_default();
         options.set_block_based_table_factory(&Self::blocks(cache));
-        options.set_target_file_size_base(self.scaled(TABLE_BYTES));
-        options.set_max_bytes_for_level_base(self.scaled(BASE_LEVEL_BYTES));
+        options.set_target_file_size_base(self.compaction_bytes() / 8);
+        options.set_max_bytes_for_level_base(self.compaction_bytes() / 2);
         options.set_max_compaction_bytes(self.compaction_bytes());
         // Entries are compressed before they reach the engine.
         options.set_compression_type(DBCompressionType::None);

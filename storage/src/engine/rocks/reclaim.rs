@@ -72,13 +72,6 @@ struct State {
     is_stopping: bool,
 }
 
-impl State {
-    fn note_deleted(&mut self, table: Table, from: Bytes, to: Bytes) {
-        self.deleted.insert(table, from, to);
-        self.deleted_since.get_or_insert_with(Instant::now);
-    }
-}
-
 impl Reclaimer {
     pub(super) fn start(
         threads: &Threads,
@@ -106,7 +99,9 @@ impl Reclaimer {
     }
 
     pub(super) fn note_deleted(&self, table: Table, from: Bytes, to: Bytes) {
-        self.shared.state.lock().note_deleted(table, from, to);
+        let mut state = self.shared.state.lock();
+        state.deleted.insert(table, from, to);
+        state.deleted_since.get_or_insert_with(Instant::now);
     }
 
     pub(super) fn status(&self) -> Status {
@@ -150,10 +145,7 @@ struct Worker {
 impl Worker {
     fn run(mut self) {
         self.attempt(Self::adjust_background_work);
-        for (from, to) in self.attempt(|worker, _| worker.compactor.gaps_between_logs()).unwrap_or_default() {
-            self.shared.state.lock().note_deleted(Table::Log, from, to);
-        }
-
+        self.compactor.note_gaps_between_logs();
         loop {
             let has_more = self.round();
             let mut state = self.shared.state.lock();
@@ -161,14 +153,16 @@ impl Worker {
                 self.shared.stopping.wait_for(&mut state, INTERVAL.min(self.options.reclaim_delay));
             }
             if state.is_stopping {
-                return;
+                break;
             }
         }
+        self.blobs.record_damage();
     }
 
     /// Gives each kind of work a turn. Returns whether any of them has more to do.
     fn round(&mut self) -> bool {
         if self.failed_at.take_if(|at| at.elapsed() >= RETRY_DELAY).is_some() {
+            self.compactor.retry();
             self.sweeper.retry();
             self.rewriter.retry();
         }
@@ -177,20 +171,23 @@ impl Worker {
         let began = Instant::now();
         let is_in_pass = self.sweeper.has_work() || self.compactor.has_work();
         let mut has_more = self.repeat(|worker, _| worker.sweeper.sweep_next());
-        has_more |= self.repeat(|worker, space| worker.compactor.compact_next(space));
+        has_more |= self.repeat(|worker, space| worker.compactor.compact_next(space, worker.blobs.is_advancing()));
         if is_in_pass {
             self.pass_work += began.elapsed();
         }
 
+        let table_garbage = self.compactor.measure_garbage();
         self.attempt(Self::adjust_background_work);
-        // Until the sweep is complete, a file can seem to hold live values although all of them are deleted.
-        has_more |= !self.sweeper.has_work() && self.repeat(|worker, space| worker.rewriter.rewrite_next(space));
+        // A plan waits for the end of the sweep, which tells how much garbage each file has.
+        if self.rewriter.has_plan() || !self.sweeper.has_work() {
+            has_more |= self.repeat(|worker, space| worker.rewriter.rewrite_next(space));
+        }
 
         let blobs = self.blobs.usage();
         let status = Status {
-            reclaimable_bytes: self.compactor.garbage_bytes() + blobs.garbage + self.rewriter.garbage_bytes(),
+            reclaimable_bytes: table_garbage + blobs.garbage + self.rewriter.garbage_bytes(),
             blob_bytes: blobs.total,
-            is_reclaiming: has_more || self.blobs.is_advancing(),
+            is_reclaiming: has_more || self.compactor.has_work() || self.blobs.is_advancing(),
         };
         self.shared.state.lock().status = status;
         has_more

@@ -6,14 +6,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rocksdb::DB;
+use rocksdb::{DB, WriteBatch};
 
-use super::super::database::{LOG, property, set_log_options};
+use super::super::database::{LOG, background_errors, property, set_log_options, try_write};
 use super::super::device::file_numbers;
 use super::super::space::{Space, Usage};
 use crate::Error;
 
 const SUFFIX: &str = ".blob";
+/// RocksDB stops all writes when a run reads a damaged blob. This file prevents the same failure after each restart.
+const DAMAGE_MARKER: &str = "DAMAGED_BLOB";
 /// With ample space, this many windows cover all files. Each window rewrites every table that points into it, so
 /// small windows are expensive.
 const WINDOWS: u64 = 16;
@@ -57,6 +59,7 @@ impl BlobRewriter {
 
     /// Starts or ends a run, and fits its window into the free space.
     pub(super) fn adjust(&mut self, space: Space) -> Result<(), Error> {
+        self.record_damage();
         let files = property(&self.db, LOG, "rocksdb.num-blob-files");
         let updated = self.update_run(space, files);
         let window = if self.run.is_some() && updated.is_ok() { window_files(space, files) } else { 0 };
@@ -71,6 +74,18 @@ impl BlobRewriter {
         updated
     }
 
+    /// Records it if the current run has found damage. Call this before the store closes.
+    pub(super) fn record_damage(&self) {
+        // Only a write tells what kind of error has stopped RocksDB.
+        if self.is_advancing()
+            && background_errors(&self.db) > 0
+            && let Err(Error::Corrupt(text)) = try_write(&self.db, WriteBatch::default())
+            && let Err(error) = std::fs::write(self.path.join(DAMAGE_MARKER), text)
+        {
+            tracing::warn!(%error, "cannot record that a blob file is damaged");
+        }
+    }
+
     fn update_run(&mut self, space: Space, files: u64) -> Result<(), Error> {
         let mut usage = self.usage();
         // A run also rewrites the tables, so they count toward its cost.
@@ -82,6 +97,11 @@ impl BlobRewriter {
         };
         if wanted.is_none() && self.run.is_none() {
             return Ok(());
+        }
+
+        let marker = self.path.join(DAMAGE_MARKER);
+        if marker.exists() {
+            return Err(Error::Corrupt(format!("a blob file is damaged ({}): replace this node", marker.display())));
         }
 
         let numbers = file_numbers(&self.path, SUFFIX)?;

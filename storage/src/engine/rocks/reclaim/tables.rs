@@ -8,7 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, Range};
 
-use super::super::database::{ABOVE, LOG, family, first_key, handle, owner_end, property, set_log_options};
+use super::super::database::{
+    ABOVE, LOG, background_errors, family, first_key, handle, owner_end, property, set_log_options,
+};
 use super::super::space::Space;
 use crate::{Error, Table};
 
@@ -32,16 +34,31 @@ impl DeletedRanges {
 pub(super) struct Compactor {
     db: Arc<DB>,
     pending: DeletedRanges,
+    failed: DeletedRanges,
+    /// The last result of `measure_garbage`, or 0 if a compaction has run since.
+    garbage_bytes: u64,
     is_paused: bool,
 }
 
 impl Compactor {
     pub(super) fn new(db: Arc<DB>) -> Self {
-        Compactor { db, pending: DeletedRanges::default(), is_paused: false }
+        Compactor {
+            db,
+            pending: DeletedRanges::default(),
+            failed: DeletedRanges::default(),
+            garbage_bytes: 0,
+            is_paused: false,
+        }
     }
 
     pub(super) fn note_deleted(&mut self, table: Table, from: Bytes, to: Bytes) {
         self.pending.insert(table, from, to);
+    }
+
+    pub(super) fn retry(&mut self) {
+        for ((table, from), to) in std::mem::take(&mut self.failed.0) {
+            self.pending.insert(table, from, to);
+        }
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -49,7 +66,7 @@ impl Compactor {
     }
 
     /// Compacts one range, so that only the tables that hold its keys are rewritten. Returns false if it cannot.
-    pub(super) fn compact_next(&mut self, space: Space) -> Result<bool, Error> {
+    pub(super) fn compact_next(&mut self, space: Space, is_rewriting_blobs: bool) -> Result<bool, Error> {
         if !space.fits_compaction() {
             return Ok(false);
         }
@@ -57,9 +74,16 @@ impl Compactor {
 
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Skip);
-        // Flushes and automatic compactions continue meanwhile.
-        options.set_exclusive_manual_compaction(false);
-        self.db.compact_range_cf_opt(handle(&self.db, family(table))?, Some(from), Some(to), &options);
+        // The rewrite of blobs keeps the tables busy, so this compaction might otherwise never get its turn.
+        options.set_exclusive_manual_compaction(is_rewriting_blobs);
+        let errors_before = background_errors(&self.db);
+        self.db.compact_range_cf_opt(handle(&self.db, family(table))?, Some(&from), Some(&to), &options);
+        self.garbage_bytes = 0;
+
+        if background_errors(&self.db) > errors_before {
+            self.failed.insert(table, from, to);
+            return Err(Error::Io("a RocksDB compaction failed".into()));
+        }
         Ok(true)
     }
 
@@ -96,30 +120,37 @@ impl Compactor {
                 merged_bytes += mebibytes << 20;
             }
         }
-        merged_bytes.max(limit).min(property(&self.db, LOG, "rocksdb.live-sst-files-size"))
+        merged_bytes.max(limit).min(self.table_bytes().saturating_sub(self.garbage_bytes))
+    }
+
+    fn table_bytes(&self) -> u64 {
+        property(&self.db, LOG, "rocksdb.live-sst-files-size")
     }
 
     /// The approximate size of the tables in the ranges that are not compacted yet.
-    pub(super) fn garbage_bytes(&self) -> u64 {
+    pub(super) fn measure_garbage(&mut self) -> u64 {
         let size = |(table, from, to): (Table, &Bytes, &Bytes)| {
             self.db.get_approximate_sizes_cf(self.db.cf_handle(family(table))?, &[Range::new(from, to)]).pop()
         };
-        self.pending.iter().filter_map(size).sum()
+        self.garbage_bytes = self.pending.iter().filter_map(size).sum();
+        self.garbage_bytes
     }
 
-    /// The ranges before, between and after the logs. They include every range that the previous process purged or
-    /// destroyed but did not compact. Compacting a range that no table has keys in costs nothing.
-    pub(super) fn gaps_between_logs(&self) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let mut gaps = Vec::new();
+    /// Notes the ranges before, between and after the logs. They include every range that the previous process purged
+    /// or destroyed but did not compact. Compacting a range that no table has keys in costs nothing.
+    pub(super) fn note_gaps_between_logs(&mut self) {
+        if self.table_bytes() == 0 {
+            return;
+        }
         let mut from = Bytes::from_static(&[0]);
-        while let Some(mut first) = first_key(&self.db, LOG, &from, &ABOVE)? {
+        // If an entry is unreadable, the last range covers all remaining logs.
+        while let Ok(Some(mut first)) = first_key(&self.db, LOG, &from, &ABOVE) {
             let next = owner_end(&first).into();
             // A compaction includes the end of its range, so the gap must end below the first key.
             first.pop();
-            gaps.push((from, first.into()));
+            self.note_deleted(Table::Log, from, first.into());
             from = next;
         }
-        gaps.push((from, Bytes::from_static(&ABOVE)));
-        Ok(gaps)
+        self.note_deleted(Table::Log, from, Bytes::from_static(&ABOVE));
     }
 }

@@ -11,9 +11,9 @@ use std::time::Duration;
 use rocksdb::{DB, WriteBatch};
 use tokio::time::Instant;
 
-use super::super::database::{ABOVE, EXTENTS, LOG, error, handle};
+use super::super::database::{ABOVE, EXTENTS, LOG, error, handle, try_write};
 use super::super::space::Space;
-use super::sweep::{KeyedPointer, drop_extent, pointers, remove_unused_files, write};
+use super::sweep::{KeyedPointer, drop_extent, pointers, remove_unused_files};
 use super::{Appender, Pointer, ValueLog, extents};
 use crate::Error;
 
@@ -51,6 +51,10 @@ impl Rewriter {
         self.failed.clear();
     }
 
+    pub(in super::super) fn has_plan(&self) -> bool {
+        !self.plan.files.is_empty()
+    }
+
     pub(in super::super) fn garbage_bytes(&self) -> u64 {
         self.log.usage().unwrap_or_default().garbage
     }
@@ -60,7 +64,7 @@ impl Rewriter {
         let usage = self.log.usage().unwrap_or_default();
         // After a large deletion, other files than the planned ones may have the most garbage.
         if let Some(bytes) = space.bytes_to_free(usage)
-            && (self.plan.files.is_empty() || bytes > 2 * self.plan.bytes_to_free)
+            && (!self.has_plan() || bytes > 2 * self.plan.bytes_to_free)
         {
             self.log.seal(&mut self.appender);
             self.plan = self.make_plan(bytes, space)?;
@@ -106,7 +110,7 @@ impl Rewriter {
         let mut live = Vec::new();
         for owner in owners {
             if let Some(extent) = extents::get(&self.db, number, owner)? {
-                live.extend(pointers(&self.db, number, &extent)?.collect::<Result<Vec<_>, _>>()?);
+                live.extend(pointers(&self.db, &self.log, number, &extent)?.collect::<Result<Vec<_>, _>>()?);
                 emptied.push(extent);
             }
         }
@@ -162,7 +166,7 @@ impl Rewriter {
                 batch.put_cf(family, key, new);
             }
         }
-        write(&self.db, batch)?;
+        try_write(&self.db, batch)?;
         Ok(moved.len())
     }
 }

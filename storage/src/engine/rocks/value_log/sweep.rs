@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rocksdb::{DB, WriteBatch, WriteOptions};
+use rocksdb::{DB, WriteBatch};
 
-use super::super::database::{ABOVE, EXTENTS, LOG, error, first_key, handle, owner, owner_end, rows};
+use super::super::database::{ABOVE, EXTENTS, LOG, error, first_key, handle, owner, owner_end, rows, try_write};
 use super::super::device::file_numbers;
 use super::extents::{self, Extent, row_key};
 use super::tallies::Tally;
 use super::{Pointer, SUFFIX, ValueLog};
-use crate::Error;
+use crate::{Closed, Error};
 
 /// A rebuilt replica reuses its keys, so only the pointers tell that its old extents are dead. Those extents are in the
 /// oldest files, so the sweeper stops checking pointers after this many live extents in a row.
@@ -124,7 +124,9 @@ impl Sweeper {
             let (number, extent) = row?;
             let is_purged = first.as_ref().is_none_or(|first| *first > extent.last);
             if !is_purged {
-                if verified >= VERIFIED_MAX || pointers(&self.db, number, &extent)?.next().transpose()?.is_some() {
+                if verified >= VERIFIED_MAX
+                    || pointers(&self.db, &self.log, number, &extent)?.next().transpose()?.is_some()
+                {
                     verified += 1;
                     continue;
                 }
@@ -147,10 +149,13 @@ pub(super) type KeyedPointer = (Box<[u8]>, Pointer);
 /// The live values of an extent of file `number`.
 pub(super) fn pointers<'a>(
     db: &'a DB,
+    log: &'a ValueLog,
     number: u64,
     extent: &Extent,
 ) -> Result<impl Iterator<Item = Result<KeyedPointer, Error>> + use<'a>, Error> {
     Ok(rows(db, LOG, &extent.first, &extent.last)?.filter_map(move |row| match row {
+        // A scan that simply ended here would make a live extent look dead.
+        _ if log.is_ending() => Some(Err(Error::Closed(Closed::new("the store is closing")))),
         Ok((key, stored)) => Some(Ok((key, Pointer::parse(&stored).filter(|pointer| pointer.file == number)?))),
         Err(error) => Some(Err(error)),
     }))
@@ -160,7 +165,7 @@ pub(super) fn pointers<'a>(
 pub(super) fn drop_extent(db: &DB, log: &ValueLog, number: u64, extent: &Extent) -> Result<(), Error> {
     let mut batch = WriteBatch::default();
     batch.delete_cf(handle(db, EXTENTS)?, row_key(number, owner(&extent.first)));
-    write(db, batch)?;
+    try_write(db, batch)?;
 
     log.tallies.lock().update(number, |tally| {
         tally.extents = tally.extents.saturating_sub(1);
@@ -176,11 +181,4 @@ pub(super) fn remove_unused_files(db: &DB, log: &ValueLog) -> Result<(), Error> 
         db.flush_wal(true).map_err(error)?;
     }
     unused.into_iter().take_while(|_| !log.is_ending()).try_for_each(|number| log.remove(number))
-}
-
-/// Writes without a sync, and fails instead of stalling: a stall after a failed flush could block all commits for ever.
-pub(super) fn write(db: &DB, batch: WriteBatch) -> Result<(), Error> {
-    let mut options = WriteOptions::default();
-    options.set_no_slowdown(true);
-    db.write_opt(batch, &options).map_err(error)
 }

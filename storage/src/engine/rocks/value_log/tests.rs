@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::super::space::Space;
 use super::*;
 use crate::engine::rocks::{RocksEngine, RocksOptions, wait_closed};
-use crate::{Engine, Op, ScanLimit, keys};
+use crate::{Engine, Op, ScanLimit, Table, keys};
 
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 const SCARCE: Space =
