@@ -218,18 +218,34 @@ async fn read_requests(
                 Some((read_frame(&mut reader, key, bytes).await?, Some(held)))
             }
         };
-        let Some((frame, held)) = read else { return Ok(()) };
+        let Some((frame, mut held)) = read else { return Ok(()) };
 
-        let read_at = Instant::now();
+        let mut read_at = Instant::now();
         let bytes = LENGTH_BYTES + frame.len();
         let request = login.take(frame).await?;
         // Not sooner, or a length without its bytes would make a debt for all that share the meter.
         if request.api() == ApiKey::Produce {
             client.throttle.spend(Rate::Produce, bytes);
         }
+
+        let mut blocking_topic = request.blocking_topic();
+        if let Some(topic) = blocking_topic
+            && let Ok(_blocked) = shared.blocked_bytes.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX))
+        {
+            drop(held.take());
+            throttle::wait_for_disk_quota(&shared.rooms, topic).await?;
+            held = Some(allowance.frame(bytes - LENGTH_BYTES).await);
+            read_at = Instant::now();
+            blocking_topic = None;
+        }
+
         let job = Job { api: request.api(), read_at, stage: Stage::Waiting(Some(request)), _held: held };
         if jobs.send(job).await.is_err() {
             return Ok(());
+        }
+        // A request that has found no memory to wait in is stored beyond the quota, and the next one stays unread.
+        if let Some(topic) = blocking_topic {
+            throttle::wait_for_disk_quota(&shared.rooms, topic).await?;
         }
     }
 }

@@ -22,7 +22,7 @@ use node_core::metrics::{ListenerLabel, Metrics};
 use node_core::seams::{Listener, Stop, Stream};
 use node_core::shares::Shares;
 use node_core::tasks::Task;
-use tokio::sync::SetOnce;
+use tokio::sync::{Semaphore, SetOnce};
 use wire::kafka::{ApiKey, ErrorCode, Str};
 
 use sessions::{Bounds, Sessions};
@@ -91,6 +91,8 @@ struct Shared {
     metrics: Arc<Metrics>,
     limits: Limits,
     budget: Budget,
+    /// The memory for requests that wait for a disk quota, in bytes. Other tenants never wait for it.
+    blocked_bytes: Semaphore,
     sessions: Sessions,
     share_sessions: ShareSessions,
 }
@@ -101,7 +103,8 @@ impl Shared {
         let metrics = rooms.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
-        Self { metrics, rooms, limits, budget, sessions, share_sessions: ShareSessions::default() }
+        let blocked_bytes = Semaphore::new(throttle::BLOCKED_BYTES_MAX);
+        Self { metrics, rooms, limits, budget, blocked_bytes, sessions, share_sessions: ShareSessions::default() }
     }
 }
 

@@ -5,6 +5,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::TopicId;
 use node_core::access::Caller;
 use wire::kafka::messages::{self, RequestBody};
 use wire::kafka::{ApiKey, frame, produce_legacy};
@@ -25,6 +26,12 @@ impl Request {
         match self {
             Request::Served(api, ..) | Request::Answered(api, _) => *api,
         }
+    }
+
+    /// The topic for whose disk quota this request blocks its connection, if any.
+    pub(super) fn blocking_topic(&self) -> Option<TopicId> {
+        let Request::Served(ApiKey::Produce, call, body) = self else { return None };
+        api::produce::blocking_topic(call, body)
     }
 
     /// A produce is handed to its logs before this returns; any other request starts when its response is polled.

@@ -1,10 +1,12 @@
 //! How a quota slows a Kafka client: a Produce stays unread, a fetch gets no records, and responses say for how long.
-//! Invariant: no wait holds memory for records. Never delays another request, such as a heartbeat, by itself.
+//! Invariant: no wait holds the shared budget. Never delays another request, such as a heartbeat, by itself.
 use std::time::Duration;
 
 use bytes::Buf;
+use model::TopicId;
 use node_core::access::{Rate, Throttle};
-use tokio::time::{Instant, timeout, timeout_at};
+use node_core::base::Base;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wire::kafka::{ApiKey, frame};
 
 use super::Client;
@@ -19,6 +21,10 @@ const READ_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// longest is that of an idle connection.
 const UNREAD_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const UNREAD_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+/// How often a blocked connection checks its disk quota.
+const DISK_QUOTA_INTERVAL: Duration = Duration::from_millis(250);
+/// The total size of the requests that may wait in a node's memory for a disk quota.
+pub(super) const BLOCKED_BYTES_MAX: usize = 32 << 20;
 
 /// A response's `throttle_time_ms`.
 pub(super) fn time_ms(throttle: &Throttle, rate: Rate) -> i32 {
@@ -37,6 +43,21 @@ pub(super) async fn before_produce(throttle: &Throttle, begun: [&[u8]; 2]) -> Re
     let request_timeout = timeout_of(begun.concat()).unwrap_or(UNREAD_TIMEOUT_MAX);
     let request_timeout = request_timeout.clamp(UNREAD_TIMEOUT_MIN, UNREAD_TIMEOUT_MAX);
     timeout(request_timeout, throttle.wait(Rate::Produce)).await.map_err(|_| Error::Throttled)
+}
+
+/// Waits until the disk quotas of `topic` have room.
+///
+/// # Errors
+/// The wait has lasted so long that the client has probably gone.
+pub(super) async fn wait_for_disk_quota(base: &Base, topic: TopicId) -> Result<(), Error> {
+    let began = Instant::now();
+    while base.check_disk_quota(topic).is_err() {
+        if began.elapsed() >= UNREAD_TIMEOUT_MAX {
+            return Err(Error::Throttled);
+        }
+        sleep(DISK_QUOTA_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// The timeout of a Produce that is `begun`. `None` with `acks=0`, which no client sends again, or if it is not there.

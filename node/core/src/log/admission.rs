@@ -51,6 +51,7 @@ pub enum InvalidBatch {
 pub struct BatchValidator {
     allows_zstd: bool,
     allows_transactions: bool,
+    pub(super) checks_disk_quota: bool,
     now_ms: i64,
     unpacked_left: Cell<usize>,
 }
@@ -65,7 +66,7 @@ impl BatchValidator {
     /// For the batches of a request of `bytes`, at the time `now_ms`.
     pub fn new(now_ms: i64, bytes: usize) -> Self {
         let unpacked_left = Cell::new(BATCH_BYTES_MAX.max(bytes.saturating_mul(EXPANSION_MAX)));
-        Self { allows_zstd: true, allows_transactions: false, now_ms, unpacked_left }
+        Self { allows_zstd: true, allows_transactions: false, checks_disk_quota: true, now_ms, unpacked_left }
     }
 
     /// For a producer that is too old to know zstd (KIP-110).
@@ -78,6 +79,12 @@ impl BatchValidator {
     #[must_use]
     pub fn with_transactions(self) -> Self {
         Self { allows_transactions: true, ..self }
+    }
+
+    /// For a producer that would not notice a rejection. The caller must block that producer at a disk quota instead.
+    #[must_use]
+    pub fn without_disk_quota(self) -> Self {
+        Self { checks_disk_quota: false, ..self }
     }
 
     /// The one batch of a partition's records, checked: structure, CRC, size, attributes, records and their times.

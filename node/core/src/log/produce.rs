@@ -88,7 +88,9 @@ impl Log {
         if BatchHeader::parse(&batch).is_ok_and(|header| header.is_transactional()) {
             image.check_transactional(&topic).map_err(InvalidBatch::Kind)?;
         }
-        check_quota(self, &topic, rules, &batch)?;
+        if admission.checks_disk_quota {
+            check_quota(self, &topic, rules, &batch)?;
+        }
         Ok(AppendRequest { partition, batches: vec![batch], begin: None, timeout })
     }
 

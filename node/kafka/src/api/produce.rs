@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::NodeId;
 use model::controller::{self, Image};
 use model::record::BatchFacts;
+use model::{NodeId, TopicId};
 use node_core::access::{Permit, Rate, TransactionalId, Write};
 use node_core::base::{Error as BaseError, Leader};
 use node_core::groups::{TransactionError, TransactionalProduce};
@@ -54,6 +54,9 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     if request.transactional_id.is_some() {
         admission = admission.with_transactions();
     }
+    if acks == 0 {
+        admission = admission.without_disk_quota();
+    }
 
     let admit = |asked: &TopicProduceData, data: PartitionProduceData| {
         if let Err(refusal) = &transaction {
@@ -86,6 +89,45 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         let response = respond(&call, &mut answered);
         Ok(Some(messages::encode_response(call.correlation_id, call.version, &response)?.into()))
     }))
+}
+
+/// For a request with acks=0, the first topic whose disk quota would reject its batch. The producer would not send that
+/// batch again, so its connection waits instead. Any other error is left to [`begin`].
+pub(crate) fn blocking_topic(call: &Call, body: &Bytes) -> Option<TopicId> {
+    let log = &call.rooms().log;
+    if !log.disk_quotas().is_any_reached() {
+        return None;
+    }
+    let request: ProduceRequest = messages::decode_request(call.version, body.clone()).ok()?;
+    if request.acks != 0 {
+        return None;
+    }
+
+    let image = log.image();
+    let admission = BatchValidator::new(log.clock().stamp_ms(), body.len()).with_transactions();
+    for asked in &request.topic_data {
+        for data in &asked.partition_data {
+            let Ok(topic) = find(call, &image, asked) else { break };
+            let id = topic.id;
+            if log.check_disk_quota(id).is_ok() {
+                break;
+            }
+
+            let batch = log::ProduceRequest {
+                image: &image,
+                topic,
+                writer: &call.caller,
+                partition: data.index,
+                records: data.records.clone().unwrap_or_default(),
+                timeout: TIMEOUT_MAX,
+            };
+            let admitted = run_validation(body.len(), || log.admit(batch, &admission));
+            if matches!(admitted, Err(ProduceError::Log(BaseError::Unavailable(_)))) {
+                return Some(id);
+            }
+        }
+    }
+    None
 }
 
 /// The transaction is dropped here, which starts the verification of its new partitions.
