@@ -16,7 +16,7 @@ use harness::program::Program;
 use harness::{Servers, binary, feed, http, repository};
 use serde_json::Value;
 
-use crate::{READY_WITHIN, alone, together};
+use crate::{READY_WITHIN, alone, together, within};
 
 #[test]
 fn a_backup_under_load_shows_one_moment_and_holds_all_that_was_acknowledged() {
@@ -106,6 +106,29 @@ fn a_restore_names_the_records_that_retention_will_delete_and_can_keep_them() {
     let configs = page(&started(restored), "/v1/topics/brief/configs");
     let retention = configs.as_array().unwrap().iter().find(|config| config["key"] == "retention.ms").unwrap();
     assert_eq!(retention["value"], "-1");
+}
+
+#[test]
+fn a_tenant_above_its_disk_quota_is_restored_whole_and_keeps_the_quota() {
+    let _room = together();
+    let wait_until_reached = |servers: &Servers| {
+        within(READY_WITHIN, || {
+            let health = run(servers, "cluster health", "").output;
+            if health.contains("topic prefix 'shop' has reached its disk quota") { Ok(()) } else { Err(health) }
+        });
+    };
+    let source = started(Servers::new(1, &[]));
+    ok(&source, "topic create shop.orders", "");
+    ok(&source, "topic produce shop.orders", "a\nb\nc\n");
+    ok(&source, "quota set --topic-prefix shop max-disk-bytes=10", "");
+    wait_until_reached(&source);
+    ok(&source, "backup copy", "");
+
+    let restored = Servers::new(1, &[]);
+    flotilla(source.home.path(), &format!("restore copy {}", restored.home.path().display())).unwrap();
+    let restored = started(restored);
+    wait_until_reached(&restored);
+    assert_eq!(records(&restored, "shop.orders").len(), 3);
 }
 
 #[test]

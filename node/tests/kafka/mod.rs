@@ -1,5 +1,5 @@
 //! The Kafka listener, tested with raw requests over real sockets: the behaviour that old and new clients rely on.
-mod acls;
+pub mod acls;
 mod admin;
 mod compact;
 mod configs;

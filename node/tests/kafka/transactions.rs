@@ -1,5 +1,6 @@
 //! Transactions in both protocols of KIP-890, tested with raw requests: what a producer is told, and what readers see.
 use futures::future::join_all;
+use model::controller::quotas::QuotaEntity;
 use model::controller::security::{Authorization, SecurityChange};
 use model::coordinator::Command;
 use model::coordinator::transaction::{InitProducer, TransactionChange, TransactionCommand};
@@ -22,6 +23,7 @@ use crate::kafka::fetch::{TOPIC, fetch, only};
 use crate::kafka::login::secure;
 use crate::support::client::Client;
 use crate::support::node::{Node, batch, coordinated, produce, produced, start, start_three, start_with_doors, until};
+use crate::throttled::disk::exhaust;
 use clients::{
     GROUP, Producer, TV1, TV2, ask, base_offsets, committed, coordinator, error, fetch_committed, find_coordinator,
     leader,
@@ -450,6 +452,24 @@ async fn an_operator_finds_a_transaction_and_aborts_all_of_it() {
     assert!(committed(&nodes, 0).await.is_empty() && committed(&nodes, 1).await.is_empty());
     assert_eq!(write_marker(&mut producer, 1, false).await, OK, "a repeated abort succeeds");
     assert_eq!(producer.commit().await, ErrorCode::ProducerFenced);
+}
+
+#[tokio::test]
+async fn markers_and_offsets_pass_a_disk_quota() {
+    let nodes = ready().await;
+    let mut committing = Producer::start(&nodes, "committing", TV1).await;
+    let mut aborting = Producer::start(&nodes, "aborting", TV2).await;
+    committing.write(&nodes, 0, "kept").await;
+    aborting.write(&nodes, 0, "aborted").await;
+    exhaust(&nodes[0], QuotaEntity::of_topic_prefix(TOPIC)).await;
+
+    let rejected = aborting.batch(0, "rejected");
+    assert_eq!(aborting.send(&nodes, &rejected).await, ErrorCode::KafkaStorageError);
+    assert_eq!(aborting.abort().await, OK);
+    committing.commit_offset(7).await;
+    assert_eq!(committing.commit().await, OK);
+    assert_eq!(committed(&nodes, 0).await, ["kept"]);
+    assert_eq!(stable_offset(&nodes[0]).await, 7);
 }
 
 #[tokio::test]

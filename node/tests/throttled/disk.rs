@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use harness::nats::{Message, Nats};
 use model::controller::quotas::QuotaEntity;
+use model::controller::security::{Authorization, Role, SecurityChange};
 use node::seams::formats::Formats;
 use serde_json::json;
 use tokio::time::sleep;
@@ -12,9 +13,12 @@ use wire::amqp::{Table, Value};
 use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
+use wire::kafka::messages::ProduceRequest;
 
 use super::set;
 use crate::amqp::frames::{self, Frames, rules, short};
+use crate::kafka::acls::client_of;
+use crate::kafka::login::secure;
 use crate::support::node::{
     Node, batch, produce, produced, set_config, start, start_three_with, start_with_doors, until,
 };
@@ -31,7 +35,7 @@ async fn until_reached(node: &Node, is_reached: bool) {
     until("the measurement", async || (node.rooms().disk_quotas().is_any_reached() == is_reached).then_some(())).await;
 }
 
-async fn exhaust(node: &Node, tenant: QuotaEntity) {
+pub async fn exhaust(node: &Node, tenant: QuotaEntity) {
     set(node, tenant, KEY, Some(0.0)).await;
     until_reached(node, true).await;
 }
@@ -97,6 +101,44 @@ async fn kafka_producers_are_rejected_after_a_warning_and_tombstones_pass() {
     }
     assert_eq!(produce_code(&node, "shop.table", keyed(None)).await, 0);
     assert_eq!(produce_code(&node, "other", large).await, 0);
+}
+
+#[tokio::test]
+async fn a_kafka_producer_without_acks_is_blocked_alone_and_loses_nothing() {
+    let node = start().await;
+    node.topic("shop.orders", 1).await;
+    node.topic("other", 1).await;
+    exhaust(&node, shop()).await;
+    let with_acks = |topic: &str| produce(topic, 0, batch(&["record"]));
+
+    let mut blocked = node.client().await;
+    for topic in ["shop.orders", "other", "shop.orders"] {
+        blocked.send(9, &ProduceRequest { acks: 0, ..with_acks(topic) }).await;
+    }
+    sleep(Duration::from_millis(200)).await;
+    let mut other = node.client().await;
+    other.send(9, &ProduceRequest { acks: 0, ..with_acks("other") }).await;
+    assert_eq!(produced(&other.call(9, &with_acks("other")).await).base_offset, 1);
+
+    set(&node, shop(), KEY, None).await;
+    assert_eq!(produced(&blocked.call(9, &with_acks("shop.orders")).await).base_offset, 2);
+    assert_eq!(produced(&blocked.call(9, &with_acks("other")).await).base_offset, 3);
+}
+
+#[tokio::test]
+async fn a_quota_binds_an_administrator_and_is_hidden_from_a_user_without_permission() {
+    let node = start().await;
+    node.topic("shop.orders", 1).await;
+    let mut admin = client_of(&node, "ann", Some(Role::Admin)).await;
+    let mut stranger = client_of(&node, "nobody", None).await;
+    secure(&node, SecurityChange::Authorize(Authorization::Closed)).await;
+    exhaust(&node, shop()).await;
+
+    let request = produce("shop.orders", 0, batch(&["record"]));
+    assert_eq!(produced(&admin.call(9, &request).await).error_code, ErrorCode::KafkaStorageError.code());
+    assert_eq!(produced(&stranger.call(9, &request).await).error_code, ErrorCode::TopicAuthorizationFailed.code());
+    stranger.send(9, &ProduceRequest { acks: 0, ..request }).await;
+    assert!(stranger.is_closed().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
