@@ -1,13 +1,13 @@
 //! Decides how much queue history a node deletes when its disk is nearly full.
-//! Deleted data takes a while to become free space, so the space that is about to be freed counts as free. Every wait
-//! for that space has a timeout, because retention can keep the engine busy forever without freeing enough.
+//! Deleted data takes a while to become free space, so the space that is about to be freed counts as free. The wait
+//! for a small amount has a timeout, because retention can keep the engine busy forever without freeing enough.
 use std::time::Duration;
 
 use storage::engine::DiskUsage;
 
 /// How long a busy engine gets to count recent deletions, whose size is unknown until then.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long deleted data counts as free space.
+/// How long deleted data counts as free space, unless the engine is reclaiming all of the wanted space.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One measurement of a disk that is nearly full.
@@ -25,6 +25,11 @@ pub(super) struct Sample {
 /// nor the engine.
 pub(super) fn bytes_to_delete(wanted_free: u64, samples: [Sample; 2], waited: Duration) -> u64 {
     let [earlier, later] = samples.map(|Sample { disk, unpurged }| {
+        // The rewrite of a large disk can take minutes to reach its garbage. Deleted history would wait for it too.
+        if disk.is_reclaiming && disk.reclaimable >= wanted_free {
+            return 0;
+        }
+
         let lacking = wanted_free.saturating_sub(disk.free);
         if waited >= RECLAIM_TIMEOUT {
             return lacking;
@@ -62,7 +67,12 @@ mod tests {
 
     #[test]
     fn space_that_is_being_reclaimed_counts_as_free_until_the_timeout() {
-        assert_eq!(over_time([sample(400, true); 2]), [0, 0, 100]);
+        assert_eq!(over_time([sample(120, true); 2]), [0, 0, 100]);
+    }
+
+    #[test]
+    fn a_long_rewrite_of_a_large_deletion_costs_no_history() {
+        assert_eq!(over_time([sample(400, true); 2]), [0, 0, 0]);
     }
 
     #[test]
