@@ -72,7 +72,7 @@ pub struct Input<'a, R> {
 
 impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
     pub fn new(client: &'a Client, socket: R) -> Self {
-        let allowance = client.shared.budget.connection();
+        let allowance = client.shared.budget.unscaled_connection();
         let own = Arc::new(Semaphore::new(SMALL_BYTES));
         Self {
             client,
