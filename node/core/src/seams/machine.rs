@@ -2,7 +2,7 @@
 //! A file that is missing or malformed sets no limit, so detection never prevents a node from starting.
 
 use std::fs;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use crate::config::resources::{Machine, MachineMemory};
 
@@ -10,17 +10,17 @@ use crate::config::resources::{Machine, MachineMemory};
 pub fn detect() -> Machine {
     // The standard library takes the CPU affinity and the CPU quotas of cgroups into account.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    Machine { cores: u32::try_from(cores).unwrap_or(u32::MAX), memory: memory(Path::new("/")) }
+    Machine { cores: u32::try_from(cores).unwrap_or(u32::MAX), memory: memory(&read) }
 }
 
-/// The RAM or the lowest cgroup limit, whichever is lower. `root` is the root of the file system.
-pub(super) fn memory(root: &Path) -> Option<MachineMemory> {
-    let ram_kib = number_after("MemTotal:", &root.join("proc/meminfo"));
+/// The RAM or the lowest cgroup limit, whichever is lower. `read` returns the content of a file, or an empty string.
+pub fn memory(read: &dyn Fn(&Path) -> String) -> Option<MachineMemory> {
+    let ram_kib = number_after("MemTotal:", &read(Path::new("/proc/meminfo")));
     let ram = ram_kib.map(|kib| MachineMemory { bytes: kib.saturating_mul(1_024), is_limit: false });
 
-    let cgroups = read(&root.join("proc/self/cgroup"));
-    let mounts = read(&root.join("proc/self/mountinfo"));
-    let limits = mounts.lines().filter_map(|line| CgroupMount::parse(line)?.lowest_limit(root, &cgroups));
+    let cgroups = read(Path::new("/proc/self/cgroup"));
+    let mounts = read(Path::new("/proc/self/mountinfo"));
+    let limits = mounts.lines().filter_map(|line| CgroupMount::parse(line)?.lowest_limit(read, &cgroups));
     let limits = limits.filter(|bytes| *bytes < UNLIMITED_FROM).map(|bytes| MachineMemory { bytes, is_limit: true });
     ram.into_iter().chain(limits).min_by_key(|memory| memory.bytes)
 }
@@ -63,7 +63,7 @@ impl<'a> CgroupMount<'a> {
     }
 
     /// The lowest limit of the process's cgroup and its ancestors. `cgroups` is the content of /proc/self/cgroup.
-    fn lowest_limit(&self, root: &Path, cgroups: &str) -> Option<u64> {
+    fn lowest_limit(&self, read: &dyn Fn(&Path) -> String, cgroups: &str) -> Option<u64> {
         let is_mounted =
             |controllers: &str| if self.is_v2 { controllers.is_empty() } else { lists_memory(controllers) };
         let mut memberships = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -75,12 +75,12 @@ impl<'a> CgroupMount<'a> {
             return None;
         }
 
-        let mount_point = root.join(unescape(self.mount_point.trim_start_matches('/')));
+        let mount_point = PathBuf::from(unescape(self.mount_point));
         let files = if self.is_v2 { V2_LIMITS } else { V1_LIMITS };
         let mut limits = Vec::new();
         for cgroup in relative.ancestors() {
             for (file, label) in files {
-                limits.extend(number_after(label, &mount_point.join(cgroup).join(file)));
+                limits.extend(number_after(label, &read(&mount_point.join(cgroup).join(file))));
             }
         }
         limits.into_iter().min()
@@ -96,13 +96,13 @@ fn unescape(path: &str) -> String {
     path.replace(r"\040", " ").replace(r"\134", r"\")
 }
 
-/// The number in the first line of `file` that starts with `label`.
-pub(super) fn number_after(label: &str, file: &Path) -> Option<u64> {
-    read(file).lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+/// The number in the first line of `text` that starts with `label`.
+pub(super) fn number_after(label: &str, text: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
 }
 
 /// The paths of unrelated mounts need not be UTF-8.
-fn read(file: &Path) -> String {
+pub(super) fn read(file: &Path) -> String {
     String::from_utf8_lossy(&fs::read(file).unwrap_or_default()).into_owned()
 }
 
@@ -130,7 +130,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        memory(root.path())
+        memory(&|file: &Path| read(&root.path().join(file.strip_prefix("/").unwrap())))
     }
 
     #[test]

@@ -10,12 +10,13 @@ const IS_REAL: bool = cfg!(feature = "store");
 
 /// Resident memory of this process.
 pub fn memory_bytes() -> Option<u64> {
-    machine::number_after("VmRSS:", Path::new("/proc/self/status")).filter(|_| IS_REAL).map(|kib| kib * 1024)
+    let status = machine::read(Path::new("/proc/self/status"));
+    machine::number_after("VmRSS:", &status).filter(|_| IS_REAL).map(|kib| kib * 1024)
 }
 
 /// Memory of the machine, or the limit of the container if that is lower.
 pub fn memory_total_bytes() -> Option<u64> {
-    if IS_REAL { machine::memory(Path::new("/")).map(|memory| memory.bytes) } else { None }
+    if IS_REAL { machine::memory(&machine::read).map(|memory| memory.bytes) } else { None }
 }
 
 /// Open files of this process, sockets included.
