@@ -6,6 +6,7 @@ Prints `begin` once it is warm, goes on until its input ends, and prints a repor
 import itertools
 import json
 import os
+import random
 import select
 import sys
 import time
@@ -13,6 +14,8 @@ import time
 import confluent_kafka
 
 WARM_UP_SECONDS = 1
+# The total size of the distinct values. Flotilla would compress a value that repeats within a batch.
+VALUES_BYTES = 8 << 20
 
 
 def has_input_ended() -> bool:
@@ -37,14 +40,15 @@ def flood(bootstrap: str, topic: str, partitions: str, size: str) -> dict[str, f
 
     def send() -> None:
         try:
-            producer.produce(topic, value, partition=next(turns), on_delivery=count)
+            producer.produce(topic, random.choice(values), partition=next(turns), on_delivery=count)
             producer.poll(0)
         except BufferError:
             producer.poll(0.01)
 
     producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "client.id": topic,
                                          "queue.buffering.max.kbytes": 65536, "log_level": 3})
-    value, turns = os.urandom(int(size)), itertools.cycle(range(int(partitions)))
+    values = [os.urandom(int(size)) for _ in range(0, VALUES_BYTES, int(size))]
+    turns = itertools.cycle(range(int(partitions)))
     while not confirmed:
         send()
     begin = time.monotonic() + WARM_UP_SECONDS
@@ -55,7 +59,7 @@ def flood(bootstrap: str, topic: str, partitions: str, size: str) -> dict[str, f
     print("begin", flush=True)
     while not has_input_ended():
         send()
-    return {"mb_per_s": confirmed * len(value) / 1e6 / (time.monotonic() - begin)}
+    return {"mb_per_s": confirmed * int(size) / 1e6 / (time.monotonic() - begin)}
 
 
 if __name__ == "__main__":

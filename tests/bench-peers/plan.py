@@ -213,7 +213,7 @@ TABLES = {
         warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=QUEUE_LOADS | {"one queue, 192 in flight, with lapin": partial(clients.lapin, window=192)}),
     "work": Table(
-        systems=[Flotilla("amqp"), Rabbit()],
+        systems=[Flotilla("amqp", compresses=False), Rabbit()],
         warm_up=[WORK_LOADS["6 queues, 192 in flight"]],
         loads=WORK_LOADS),
     "streams": Table(
@@ -225,7 +225,7 @@ TABLES = {
         warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=NATS_LOADS),
     "nats-bench": Table(
-        systems=[Flotilla("nats"), Nats()],
+        systems=[Flotilla("nats", compresses=False), Nats()],
         warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=NATS_BENCH_LOADS,
         extent=lambda seconds: f"at least {seconds} s with NATS CLI {programs.NATS_TOOL_VERSION}"),

@@ -118,6 +118,8 @@ class Flotilla:
     binary: str = programs.FLOTILLA
     # Further protocols whose ports are open.
     doors: tuple[str, ...] = ()
+    # False for a tool that repeats one body, because compression would then give Flotilla an unrealistic advantage.
+    compresses: bool = True
 
     def version(self) -> str:
         if f"--{self.protocol}-port" not in programs.output(self.binary, "dev", "--help"):
@@ -130,6 +132,10 @@ class Flotilla:
         ports = [f"--{name}-port={base + NODES * index}" for index, name in enumerate(listeners)]
         ready = site.spawn_until([self.binary, "dev", "--plain", "--data", site.folder / "data", *ports],
                                  '{"event":"ready"')
+
+        if not self.compresses:
+            programs.output(self.binary, "cluster", "config", "set", "compression.type=uncompressed",
+                            f"--admin=127.0.0.1:{base}")
 
         nodes = json.loads(ready)["nodes"]
         url = "amqp://guest:guest@{}/" if self.protocol == "amqp" else "{}"

@@ -1,7 +1,6 @@
 // Topics that are read after they were written: one with every tenth transaction aborted, and ProducerPerformance's.
 
 import java.nio.ByteBuffer;
-import java.util.Random;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 
@@ -26,13 +25,11 @@ final class Backlog {
   static void fill(Servers servers, String topic) {
     var producer = servers.producer(topic);
     int partitions = producer.partitionsFor(topic).size();
-    byte[] noise = new byte[Servers.RECORD_BYTES];
-    new Random().nextBytes(noise);
 
     for (int transaction = 0; transaction < TRANSACTIONS; transaction++) {
       producer.beginTransaction();
       for (int position = transaction * RUN; position < (transaction + 1) * RUN; position++) {
-        byte[] value = ByteBuffer.wrap(noise.clone()).putInt(position).array();
+        byte[] value = Servers.value(Servers.RECORD_BYTES, position);
         for (int partition = 0; partition < partitions; partition++) {
           producer.send(new ProducerRecord<>(topic, partition, null, value));
         }

@@ -1,9 +1,11 @@
 // The clients of one cluster, with their defaults, and the cluster's feature `transaction.version`.
 
+import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ThreadLocalRandom;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.DescribeFeaturesOptions;
 import org.apache.kafka.clients.admin.FeatureUpdate;
@@ -22,6 +24,13 @@ record Servers(String bootstrap) {
   static final int TV2 = 2;
   static final Duration STALL_TIMEOUT = Duration.ofSeconds(30);
   private static final String FEATURE = "transaction.version";
+
+  /** A value that begins with `number`. The rest is random, so that a server cannot compress a batch of values. */
+  static byte[] value(int size, int number) {
+    byte[] noise = new byte[size];
+    ThreadLocalRandom.current().nextBytes(noise);
+    return ByteBuffer.wrap(noise).putInt(number).array();
+  }
 
   Admin admin() {
     return Admin.create(Map.of("bootstrap.servers", bootstrap));

@@ -5,7 +5,6 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
-import java.util.Random;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -22,10 +21,9 @@ record Shares(Servers servers, String topic) {
   void fill(int size, int recordsEach) {
     var producer = servers.producer(Map.of("batch.size", BATCH_RECORDS * size, "linger.ms", 10_000));
     int partitions = producer.partitionsFor(topic).size();
-    byte[] noise = noise(size);
     for (int offset = 0; offset < recordsEach; offset++) {
       for (int partition = 0; partition < partitions; partition++) {
-        send(producer, partition, noise, offset);
+        send(producer, partition, size, offset);
       }
     }
     producer.flush();
@@ -98,18 +96,12 @@ record Shares(Servers servers, String topic) {
     return servers.admin().describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions();
   }
 
-  private static byte[] noise(int size) {
-    byte[] noise = new byte[size];
-    new Random().nextBytes(noise);
-    return noise;
-  }
-
   private static int number(byte[] value) {
     return ByteBuffer.wrap(value).getInt();
   }
 
-  private void send(KafkaProducer<byte[], byte[]> producer, Integer partition, byte[] noise, int number) {
-    byte[] value = ByteBuffer.wrap(noise.clone()).putInt(number).array();
+  private void send(KafkaProducer<byte[], byte[]> producer, Integer partition, int size, int number) {
+    byte[] value = Servers.value(size, number);
     producer.send(new ProducerRecord<>(topic, partition, null, value), (written, failure) -> {
       if (failure != null) {
         Main.fail(failure);
@@ -120,7 +112,6 @@ record Shares(Servers servers, String topic) {
   /** A producer with its defaults, which sends on a fixed schedule to members that are waiting. */
   private final class Flow {
     private final KafkaProducer<byte[], byte[]> producer = servers.producer(Map.of());
-    private final byte[] noise = noise(Servers.RECORD_BYTES);
     /** When each record first came. */
     private final long[] came;
     private final Members group;
@@ -147,7 +138,7 @@ record Shares(Servers servers, String topic) {
         while (System.nanoTime() < due(sent)) {
           LockSupport.parkNanos(due(sent) - System.nanoTime());
         }
-        Shares.this.send(producer, null, noise, sent);
+        Shares.this.send(producer, null, Servers.RECORD_BYTES, sent);
       }
     }
 

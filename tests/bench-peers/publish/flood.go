@@ -4,7 +4,6 @@
 package main
 
 import (
-	"crypto/rand"
 	"fmt"
 	"io"
 	"os"
@@ -18,8 +17,6 @@ func flood(o options, open func(options, int) (Queue, error)) (map[string]any, e
 		return nil, err
 	}
 	defer queue.Close()
-	body := make([]byte, o.size)
-	rand.Read(body)
 
 	var confirmed atomic.Int64
 	result := make(chan float64, 1)
@@ -34,7 +31,7 @@ func flood(o options, open func(options, int) (Queue, error)) (map[string]any, e
 
 	var onTheWay []Confirmation
 	for len(result) == 0 {
-		confirmation, err := queue.Publish(body)
+		confirmation, err := queue.Publish(o.body())
 		if onTheWay = append(onTheWay, confirmation); err == nil && len(onTheWay) == o.window {
 			err, onTheWay = onTheWay[0].Wait(), onTheWay[1:]
 			confirmed.Add(1)

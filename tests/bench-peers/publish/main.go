@@ -7,7 +7,6 @@
 package main
 
 import (
-	"crypto/rand"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -36,6 +35,8 @@ type options struct {
 	waitAOF, flood  bool
 	// Messages a second for each queue; 0 is as many as its window allows.
 	rate int
+	// Gives the body of the next message.
+	body func() []byte
 }
 
 func main() {
@@ -72,6 +73,7 @@ func parse(arguments []string) options {
 	o := options{urls: strings.Split(*urls, ","), window: *window, queues: min(*queues, *window), size: *size, replicas: *replicas}
 	o.seconds, o.warmUp = time.Duration(*seconds)*time.Second, time.Duration(*warmUp)*time.Second
 	o.batch, o.waitAOF, o.flood, o.rate = *batch, *waitAOF, *flood, *rate
+	o.body = randomBodies(o.size)
 	if *pids != "" {
 		o.pids = strings.Split(*pids, ",")
 	}
@@ -91,7 +93,7 @@ type sent struct {
 
 // worker keeps one queue's share of the window full from `begin` to `end` and gives the latencies confirmed between.
 // With a rate, a latency runs from the moment when its message is due, and counts if that is between the two.
-func worker(queue Queue, share, rate int, body []byte, begin, end time.Time) ([]time.Duration, error) {
+func worker(queue Queue, share, rate int, body func() []byte, begin, end time.Time) ([]time.Duration, error) {
 	onTheWay := make(chan sent, share)
 	failure := make(chan error, 1)
 	slots := make(chan struct{}, share)
@@ -104,7 +106,7 @@ func worker(queue Queue, share, rate int, body []byte, begin, end time.Time) ([]
 				time.Sleep(time.Until(due))
 				at, due = due, due.Add(time.Second/time.Duration(rate))
 			}
-			confirmation, err := queue.Publish(body)
+			confirmation, err := queue.Publish(body())
 			if err != nil {
 				failure <- err
 				return
@@ -145,8 +147,6 @@ func measure(o options, open func(options, int) (Queue, error)) (map[string]any,
 		defer queue.Close()
 		queues[number] = queue
 	}
-	body := make([]byte, o.size)
-	rand.Read(body)
 	begin := time.Now().Add(o.warmUp)
 	end := begin.Add(o.seconds)
 	type outcome struct {
@@ -160,7 +160,7 @@ func measure(o options, open func(options, int) (Queue, error)) (map[string]any,
 			share++
 		}
 		go func() {
-			latencies, err := worker(queue, share, o.rate, body, begin, end)
+			latencies, err := worker(queue, share, o.rate, o.body, begin, end)
 			outcomes <- outcome{latencies, err}
 		}()
 	}

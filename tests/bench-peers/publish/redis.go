@@ -47,13 +47,13 @@ func newStream(o options, number int) *redisStream {
 
 func openWriter(o options, number int) (Queue, error) {
 	stream := newStream(o, number)
-	return stream, stream.add(1, []byte("creates the stream"))
+	return stream, stream.add(1)
 }
 
 func openGroup(o options, number int) (Queue, error) {
 	stream := newStream(o, number)
 	for range backlog / 1000 {
-		if err := stream.add(1000, make([]byte, o.size)); err != nil {
+		if err := stream.add(1000); err != nil {
 			return nil, err
 		}
 	}
@@ -80,16 +80,17 @@ func (s *redisStream) durably(commands func(redis.Pipeliner)) error {
 	return err
 }
 
-func (s *redisStream) add(count int, body []byte) error {
+func (s *redisStream) add(count int) error {
 	return s.durably(func(pipeline redis.Pipeliner) {
 		for range count {
-			pipeline.XAdd(s.ctx, &redis.XAddArgs{Stream: s.name, Values: []any{"data", body}})
+			pipeline.XAdd(s.ctx, &redis.XAddArgs{Stream: s.name, Values: []any{"data", s.o.body()}})
 		}
 	})
 }
 
-func (s *redisStream) Publish(body []byte) (Confirmation, error) {
-	return confirmed{}, s.add(s.o.batch, body)
+// Publish adds a batch, in which each entry has a body of its own.
+func (s *redisStream) Publish([]byte) (Confirmation, error) {
+	return confirmed{}, s.add(s.o.batch)
 }
 
 // Publish fails with redis.Nil if the key exists.

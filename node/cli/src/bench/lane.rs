@@ -255,7 +255,9 @@ mod tests {
 
     #[test]
     fn a_patched_request_is_the_one_that_the_codec_writes() {
-        let payload = Payload::fixed(3, 100).expect("a batch");
+        let now = Instant::now();
+        let batch = Payload::stamped(now, 3, 100).batch(now).expect("a batch");
+        let payload = Payload::Prepared(vec![batch]);
         let form = Arc::new(Form { places: vec![("a".to_owned(), 0), ("b".to_owned(), 7)], acks: -1, payload });
         for version in [3, 9, 12] {
             let mut frames = Frames { form: form.clone(), version, made: BTreeMap::new() };

@@ -46,6 +46,6 @@ pub fn start(
     topics: &[Topic],
     meter: &Arc<Meter>,
 ) -> anyhow::Result<Flow> {
-    let payload = Payload::fixed(load.shape.records_per_batch(), usize::from(load.shape.record_size))?;
+    let payload = Payload::prepared(load.shape.records_per_batch(), usize::from(load.shape.record_size))?;
     Flow::start(load, rate, &target.bootstrap, topics, payload, meter)
 }

@@ -1,6 +1,7 @@
 //! The load of `make bench-embedded`, which tests/bench-peers/embedded shares: publishers fill a queue, each waiting
 //! for its confirm before its next message, and then as many workers empty it.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,12 @@ const REST: Duration = Duration::from_secs(1);
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
+/// Each publisher has a payload of its own, because Flotilla compresses the messages that it stores together.
+fn random_payload() -> String {
+    let random = RandomState::new();
+    (0..PAYLOAD_BYTES).map(|position| char::from(b'a' + (random.hash_one(position) % 26) as u8)).collect()
+}
+
 /// Prints a row of the table. `work` runs workers until it is dropped, and they add a permit for each message.
 pub async fn measure<F>(
     name: &str,
@@ -33,11 +40,12 @@ where
     let mut publishers = JoinSet::new();
     for _ in 0..in_flight {
         let publish = publish.clone();
+        let payload = random_payload();
         publishers.spawn(async move {
             let mut latencies = Vec::new();
             while began.elapsed() < TIME_MAX && latencies.len() < MESSAGES_MAX / in_flight {
                 let sent = Instant::now();
-                let confirmed = publish("x".repeat(PAYLOAD_BYTES));
+                let confirmed = publish(payload.clone());
                 confirmed.await?;
                 latencies.push(sent.elapsed());
             }

@@ -4,6 +4,8 @@
 
 #![forbid(unsafe_code)]
 
+use std::fs::File;
+use std::io::Read;
 use std::time::{Duration, Instant};
 
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions};
@@ -28,10 +30,12 @@ async fn main() -> Result<(), Failure> {
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
     channel.queue_declare(queue.as_str().into(), QueueDeclareOptions::durable(), arguments).await?;
 
-    let body = vec![7; bytes.parse()?];
+    let mut body = vec![0_u8; bytes.parse()?];
     let begin = Instant::now() + warm_up;
     let mut publishers = JoinSet::new();
     for _ in 0..window.parse()? {
+        // The messages in flight all differ, so the broker cannot compress those that it stores together.
+        File::open("/dev/urandom")?.read_exact(&mut body)?;
         publishers.spawn(publish(channel.clone(), queue.clone(), body.clone(), begin..begin + seconds));
     }
     tokio::time::sleep_until(begin.into()).await;
