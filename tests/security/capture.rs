@@ -66,7 +66,8 @@ fn capture_load(site: &Site, doors: &Doors, topic: &str, ca: Option<&Path>) -> [
     let [by_kafka, by_amqp, by_http, by_nats] = WORDS.map(|word| word.repeat(4));
 
     let options = format!("{topic} -b {} {}", doors.address(0), if ca.is_some() { "--ca ca.pem" } else { "" });
-    site.ok(&format!("topic create -p 2 -r 2 {options}"));
+    // Compression could hide the words even without encryption.
+    site.ok(&format!("topic create -p 2 -r 2 --config=compression.type=uncompressed {options}"));
     site.ok_with(&format!("topic produce {options}"), &format!("{by_kafka}\n").repeat(RECORDS));
 
     let amqp = ca.map_or_else(|| Amqp::plain(doors.address(2)), |ca| Amqp::encrypted(doors.address(2), ca, None));
