@@ -96,7 +96,6 @@ impl Settings {
             "direct" => rocks.direct_io = number(value),
             "rate" => rocks.flush_bytes_per_second = number::<i64>(value) << 20,
             "readahead" => rocks.read_ahead_bytes = number::<usize>(value) << 10,
-            "blob" => rocks.blob_bytes_min = number(value),
             other => panic!("unknown setting {other}"),
         }
     }

@@ -12,6 +12,9 @@ use super::memtables::Size;
 /// Gives about 1% false positives, each of which reads a block.
 const BLOOM_BITS_PER_ROW: f64 = 10.0;
 
+/// Values of at least this size go to blob files. Smaller values stay in the table.
+const BLOB_BYTES_MIN: u64 = 512;
+
 /// The size of a blob file or a value log file, which is deleted whole once all its values are dead. On a file system
 /// mounted with `discard` the deletion delays every commit: 14 ms for 64 MiB.
 const FILE_BYTES: u64 = 16 << 20;
@@ -45,8 +48,6 @@ pub struct RocksOptions {
     /// Flushes and compactions write at most this much, bytes per second; 0: no limit. A limit below what is
     /// committed stalls commits.
     pub flush_bytes_per_second: i64,
-    /// Values of at least this size go to blob files; smaller values stay in the table.
-    pub blob_bytes_min: u64,
     /// A batch uses the value log if its large values total this many bytes. Below that the extra sync costs more than
     /// it saves.
     pub value_log_bytes_min: usize,
@@ -78,7 +79,6 @@ impl Default for RocksOptions {
             wal_bytes_max: 128 << 20,
             direct_io: true,
             flush_bytes_per_second: 256 << 20,
-            blob_bytes_min: 512,
             value_log_bytes_min: 64 << 10,
             block_cache_bytes: 8 << 20,
             read_ahead_bytes: 1 << 20,
@@ -157,7 +157,7 @@ impl RocksOptions {
         options.set_max_write_buffer_number(memtables.count);
         options.set_arena_block_size(self.scaled(512 << 10) as usize);
         options.set_enable_blob_files(true);
-        options.set_min_blob_size(self.blob_bytes_min);
+        options.set_min_blob_size(BLOB_BYTES_MIN);
         options.set_blob_file_size(self.file_bytes());
         options.set_blob_compression_type(DBCompressionType::None);
         // With these settings the age cutoff alone starts and stops the collection (`reclaim::blobs`).
