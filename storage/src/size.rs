@@ -3,17 +3,10 @@
 //! Invariant: the total is exact under appends; a truncation, purge or restart costs at most `MARK_BYTES` of precision
 //! at each end.
 
-use bytes::Bytes;
-use model::GroupId;
 use model::delta_deque::{Columns, DeltaDeque};
-
-use crate::engine::{Engine, ScanLimit, Table};
-use crate::{Error, RowKind, keys};
 
 /// Distance of two marks, bytes.
 pub(crate) const MARK_BYTES: u64 = 1 << 20;
-/// The marks that a start reads at a time. A log of one TiB has a million marks.
-const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 
 /// A point of the line: `total` bytes in all entries up to and including `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,31 +26,7 @@ impl Columns<2> for Point {
     }
 }
 
-type Points = DeltaDeque<Point, 2>;
-
-/// Reads the stored marks of a log. Blocks on the device.
-pub(crate) fn read_marks(engine: &dyn Engine, group: GroupId) -> Result<Points, Error> {
-    let mut marks = Points::default();
-    let mut from = keys::meta(RowKind::Size, group, &[]);
-    let to = keys::meta_end(RowKind::Size, group);
-    loop {
-        let rows = engine.scan(Table::Meta, &from, &to, STEP, false)?;
-        let Some((last, _)) = rows.last() else { return Ok(marks) };
-        from = [&last[..], &[0][..]].concat().into();
-        for (key, value) in &rows {
-            marks.push_back(parse_mark(key, value)?);
-        }
-    }
-}
-
-fn parse_mark(key: &Bytes, value: &[u8]) -> Result<Point, Error> {
-    let (_, suffix) = keys::parse_meta(key)?;
-    let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
-    match (number(&suffix), number(value)) {
-        (Some(index), Some(total)) => Ok(Point { index, total }),
-        _ => Err(Error::Corrupt("invalid log size marker".into())),
-    }
-}
+pub(crate) type Points = DeltaDeque<Point, 2>;
 
 /// The sizes of one log. The first point stands before the log's first entry, the last one at its last.
 #[derive(Clone, Debug, Default)]

@@ -17,10 +17,12 @@ use tokio::time::Instant;
 
 use crate::committer::{Change, Done, Queue};
 use crate::engine::{Engine, Op, ScanLimit, Table};
-use crate::size::{MARK_BYTES, Point, SizeLine, read_marks};
+use crate::size::{MARK_BYTES, Point, Points, SizeLine};
 use crate::writer::LogEntry;
 use crate::{Closed, Error, RowKind, Stats, keys};
 
+/// The marks that a start reads at a time. A log of one TiB has a million marks.
+const MARKS_PER_READ: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 /// The memory overhead of one cached entry: slot, head and reference counts.
 const SLOT_BYTES: usize = 160;
 /// The memory overhead of each slice of an entry's body.
@@ -434,6 +436,30 @@ fn fits(bounds: Option<Bounds>, entries: &[LogEntry]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Reads the stored marks of a log. Blocks on the device.
+fn read_marks(engine: &dyn Engine, group: GroupId) -> Result<Points, Error> {
+    let mut marks = Points::default();
+    let mut from = keys::meta(RowKind::Size, group, &[]);
+    let to = keys::meta_end(RowKind::Size, group);
+    loop {
+        let rows = engine.scan(Table::Meta, &from, &to, MARKS_PER_READ, false)?;
+        let Some((last, _)) = rows.last() else { return Ok(marks) };
+        from = [&last[..], &[0][..]].concat().into();
+        for (key, value) in &rows {
+            marks.push_back(parse_mark(key, value)?);
+        }
+    }
+}
+
+fn parse_mark(key: &Bytes, value: &[u8]) -> Result<Point, Error> {
+    let (_, suffix) = keys::parse_meta(key)?;
+    let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
+    match (number(&suffix), number(value)) {
+        (Some(index), Some(total)) => Ok(Point { index, total }),
+        _ => Err(Error::Corrupt("invalid log size marker".into())),
+    }
 }
 
 #[cfg(test)]

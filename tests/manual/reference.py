@@ -31,7 +31,8 @@ RARE_METRICS = {
     "unstable_records": ("gauge", ["topic"]),
 }
 # These commands cause the first event of all others.
-USE = """flotilla queue declare jobs && seq 2 | flotilla topic produce jobs &&
+USE = """flotilla quota set --vhost / max-disk-bytes=1GiB &&
+    flotilla queue declare jobs && seq 2 | flotilla topic produce jobs &&
     flotilla topic consume jobs -e && flotilla group reset readers --topic jobs --to earliest &&
     flotilla cursor create jobs audit && flotilla tls init && curl -s 127.0.0.1:9640/v1/users"""
 
