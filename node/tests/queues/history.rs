@@ -123,6 +123,7 @@ async fn the_alarm_names_the_setting_and_the_largest_topic_while_history_stays()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_stays_while_reported_space_is_reclaimed_and_goes_when_the_rewrite_is_stuck() {
     let node = start().await;
+    set_cluster_config(&mut node.client().await, &[("compression.type", "uncompressed")]).await;
     let queue = purged(&node, "jobs", Arguments::default()).await;
     node.disk.set_reclaimable(1 << 30, true);
     leave_free(&node, 5);
