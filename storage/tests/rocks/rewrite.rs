@@ -1,4 +1,4 @@
-//! Kills and power cuts during a rewrite on a full disk.
+//! Interrupted rewrites: kills and power cuts on a full disk, and a damaged file.
 //!
 //! Each round fills a small disk with logs that share their files. A child process deletes two fifths of the entries,
 //! and keeps appending to another log. The test kills the child when it sees the rewrite copy entries or remove a file.
@@ -285,15 +285,19 @@ impl Round {
         let engine = open(&self.store());
         self.content.verify(&engine, confirmed);
 
-        let deadline = Instant::now() + TIMEOUT;
-        while !self.is_reclaimed(&self.files()) {
-            assert!(Instant::now() < deadline, "the rewrite does not finish: {:?}", engine.disk_usage());
-            sleep(Duration::from_millis(20));
-        }
+        await_that("the rewrite finishes", || self.is_reclaimed(&self.files()));
         engine.write(&[self.content.put(ACTIVE_LOG, confirmed)], true).expect("the store accepts writes");
         self.content.verify(&engine, confirmed + 1);
         drop(engine);
         assert!(wait_closed(&self.store(), CLOSED_WITHIN));
+    }
+}
+
+fn await_that(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        sleep(Duration::from_millis(20));
     }
 }
 
@@ -350,4 +354,34 @@ fn an_interrupted_rewrite_of_blob_files_loses_nothing() {
 #[ignore = "test-all: needs root"]
 fn an_interrupted_rewrite_of_tables_loses_nothing() {
     interrupt_rewrites(100, "sst");
+}
+
+#[test]
+fn a_damaged_blob_stops_the_rewrite_and_writes_resume_after_a_restart() {
+    let directory = TempDir::new().expect("a directory");
+    let store = directory.path();
+    let content = Content { entry_bytes: 12_000 };
+    content.write(&open(store));
+    assert!(wait_closed(store, CLOSED_WITHIN));
+
+    // The oldest file starts with entries of log 0, which survive and must be copied.
+    let oldest = listing(store).into_keys().find(|name| name.as_encoded_bytes().ends_with(b".blob"));
+    let path = store.join(oldest.expect("a blob file"));
+    let mut bytes = std::fs::read(&path).expect("read");
+    bytes[content.entry_bytes * 3 / 2] ^= 1;
+    std::fs::write(&path, bytes).expect("write");
+
+    let append = |engine: &RocksEngine| engine.write(&[content.put(ACTIVE_LOG, 1)], true);
+    let engine = open(store);
+    content.delete(&engine);
+    await_that("the rewrite finds the damage", || append(&engine).is_err());
+    drop(engine);
+    assert!(wait_closed(store, CLOSED_WITHIN));
+    assert!(store.join("DAMAGED_BLOB").exists());
+
+    let engine = open(store);
+    await_that("the reclaimer gives up", || !engine.disk_usage().expect("the usage").is_reclaiming);
+    append(&engine).expect("the store accepts writes");
+    drop(engine);
+    assert!(wait_closed(store, CLOSED_WITHIN));
 }
