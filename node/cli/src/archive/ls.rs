@@ -1,11 +1,12 @@
-//! `flotilla archive ls`: a row for each generation, and a screen of points, however many there are. Reads no object.
+//! `flotilla archive ls`: a row for each generation, and a screen of points, however many there are.
 
 use std::ops::Range;
 use std::process::ExitCode;
 
-use node_core::archive::{Generation, Listing, PointName};
+use node_core::archive::{Branch, Conflict, Generation, Listing, PointName};
 use serde_json::{Value, json};
 
+use super::histories::{HistoryChoice, describe};
 use super::place::Place;
 use super::times::{age, exact_time};
 use crate::output::{self, Format};
@@ -13,19 +14,30 @@ use crate::terminal;
 
 const POINTS_SHOWN: usize = 10;
 
-pub async fn run(place: &Place, at_ms: Option<i64>, shows_all: bool, format: Format) -> anyhow::Result<ExitCode> {
-    let (_, listing) = place.open().await?;
+pub async fn run(
+    place: &Place,
+    history: &HistoryChoice,
+    at_ms: Option<i64>,
+    shows_all: bool,
+    format: Format,
+) -> anyhow::Result<ExitCode> {
+    let (archive, mut listing) = place.open().await?;
+    let conflict = history.apply(&archive, &mut listing).await?;
     let chosen = match listing.choose(at_ms, false) {
         Ok(whole) => whole,
         Err(_) => listing.choose(at_ms, true)?,
     };
 
     let points: Vec<&PointName> = listing.points().collect();
-    let middle = points.iter().position(|point| *point == chosen).filter(|_| at_ms.is_some());
+    // While a new generation catches up, the newest point can be in the previous generation.
+    let is_at_end = at_ms.is_none() && points.last().is_some_and(|last| last.generation == chosen.generation);
+    let middle = points.iter().position(|point| *point == chosen).filter(|_| !is_at_end);
+    let chosen = if conflict.is_some_and(|conflict| conflict.affects(at_ms)) { None } else { Some(chosen) };
     let shown = if shows_all { &points[..] } else { &points[window(points.len(), middle)] };
-    output::print(format, &report(&listing, chosen), |_| {
+    output::print(format, &report(&listing, chosen, conflict), |_| {
         let cluster = output::pairs(&[("cluster", listing.cluster_id.clone())]);
-        format!("{cluster}\n{}\n{}", generations_table(&listing), points_table(shown, chosen))
+        let histories = conflict.map_or_else(String::new, |conflict| format!("\n{}\n", describe(&listing, conflict)));
+        format!("{cluster}\n{}\n{}{histories}", generations_table(&listing), points_table(shown, chosen))
     })?;
 
     if format == Format::Table && shown.len() < points.len() {
@@ -60,9 +72,9 @@ fn generations_table(listing: &Listing) -> String {
     terminal::table(["GENERATION", "FROM", "TO", "POINTS", "PARTIAL", "SIZE"], &rows, &["PARTIAL", "SIZE"])
 }
 
-fn points_table(points: &[&PointName], chosen: &PointName) -> String {
+fn points_table(points: &[&PointName], chosen: Option<&PointName>) -> String {
     let row = |point: &&PointName| {
-        let note = match (point.is_partial, *point == chosen) {
+        let note = match (point.is_partial, Some(*point) == chosen) {
             (false, false) => "",
             (false, true) => "fetch takes this",
             (true, false) => "partial",
@@ -74,7 +86,7 @@ fn points_table(points: &[&PointName], chosen: &PointName) -> String {
     terminal::table(["POINT", "AGE", "GENERATION", "NOTE"], &rows, &["GENERATION"])
 }
 
-fn report(listing: &Listing, chosen: &PointName) -> Value {
+fn report(listing: &Listing, chosen: Option<&PointName>, conflict: Option<Conflict>) -> Value {
     let point = |point: &PointName| {
         let (name, time) = (point.to_string(), exact_time(point));
         json!({ "name": name, "time": time, "time_ms": point.time_ms, "partial": point.is_partial })
@@ -84,7 +96,14 @@ fn report(listing: &Listing, chosen: &PointName) -> Value {
         json!({ "name": generation.name.to_string(), "bytes": generation.bytes(), "points": points })
     };
     let generations: Vec<Value> = listing.generations.iter().map(generation).collect();
-    json!({ "cluster_id": listing.cluster_id, "generations": generations, "chosen": chosen.to_string() })
+    let history = |history: &Branch<'_>| {
+        let points: Vec<String> = history.points.iter().map(ToString::to_string).collect();
+        json!({ "id": history.id(), "own_points": points })
+    };
+    let histories = conflict.map(|conflict| listing.histories(conflict)).unwrap_or_default();
+    let histories: Vec<Value> = histories.iter().map(history).collect();
+    json!({ "cluster_id": listing.cluster_id, "generations": generations, "histories": histories,
+        "chosen": chosen.map(ToString::to_string) })
 }
 
 #[cfg(test)]

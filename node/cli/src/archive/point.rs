@@ -3,18 +3,24 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
-use node_core::archive::{Listing, PointName, Progress, Step};
+use node_core::archive::{Archive, Listing, PointName, Progress, Step};
 use node_core::backup::Manifest;
 use node_core::seams::files::Files;
+use node_core::seams::{Clock, SystemClock};
 use serde_json::json;
 
+use super::histories::{HistoryChoice, describe};
 use super::place::{Place, in_flags};
 use super::times::{age, exact_time, moment};
 use crate::backup::PARTIAL;
 use crate::output::{self, Format};
 use crate::terminal;
+
+/// A point that is further ahead of this machine's clock may have been dated by a wrong clock.
+const CLOCK_SKEW_MAX_MS: i64 = 60_000;
 
 #[derive(Debug, Args)]
 pub struct Choice {
@@ -25,11 +31,33 @@ pub struct Choice {
     /// Also accept an incomplete recovery point. In that case, list the missing data and exit with code 3
     #[arg(long)]
     partial: bool,
+    #[command(flatten)]
+    history: HistoryChoice,
 }
 
 impl Choice {
+    async fn open(&self, place: &Place) -> anyhow::Result<(Archive, Listing)> {
+        let (archive, mut listing) = place.open().await?;
+        if let Some(conflict) = self.history.apply(&archive, &mut listing).await?
+            && conflict.affects(self.at)
+        {
+            bail!(describe(&listing, conflict));
+        }
+        Ok((archive, listing))
+    }
+
     fn among<'a>(&self, listing: &'a Listing) -> anyhow::Result<&'a PointName> {
         let point = listing.choose(self.at, self.partial)?;
+        if self.at.is_none()
+            && let Some(rival) = listing.rival(point, SystemClock::new().wall_ms() + CLOCK_SKEW_MAX_MS)
+        {
+            bail!(
+                "the recovery point at {0} is ahead of this machine's clock, so it may not be the newest: choose \
+                 with --at {0} or --at {1}",
+                exact_time(point),
+                exact_time(rival)
+            );
+        }
         if let Ok(newer) = listing.choose(self.at, true)
             && newer != point
         {
@@ -43,7 +71,7 @@ impl Choice {
 }
 
 pub async fn verify(place: &Place, choice: &Choice, format: Format) -> anyhow::Result<ExitCode> {
-    let (archive, listing) = place.open().await?;
+    let (archive, listing) = choice.open(place).await?;
     let point = choice.among(&listing)?;
 
     let bar = terminal::spinner("verifying")?;
@@ -61,7 +89,7 @@ pub async fn fetch(
     topic: Option<&str>,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
-    let (archive, listing) = place.open().await?;
+    let (archive, listing) = choice.open(place).await?;
     let point = choice.among(&listing)?;
 
     Files::raise();

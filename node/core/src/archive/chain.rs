@@ -7,6 +7,7 @@ use futures::future::join_all;
 use model::GroupId;
 
 use super::error::{CHANGED, FormatError, MISSING};
+use super::key::ArchiveKey;
 use super::listing::{Generation, Listing};
 use super::names::{GenerationName, Name, PointName, random_id};
 use super::place::{Archive, OnProgress, Progress, Step};
@@ -122,7 +123,10 @@ impl Archive {
     /// # Errors
     /// After `Damaged`, `Key` or `Newer`, only a new generation can go on.
     pub async fn resume(&self, listing: &Listing, last: &PointName) -> Result<Chain, FormatError> {
-        self.read_chain(generation_of(listing, last)?, last, true, &|_| ()).await
+        // Version 0.3.0 reads a generation only if one form of the key file has sealed all of it.
+        let mut exact = self.clone();
+        exact.key = self.key.as_ref().map(ArchiveKey::exact);
+        exact.read_chain(generation_of(listing, last)?, last, true, &|_| ()).await
     }
 
     /// Names the oldest damage first.

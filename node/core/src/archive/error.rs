@@ -30,7 +30,10 @@ pub enum FormatError {
     Unreplayable { name: String, error: std::io::Error },
     #[error("a newer Flotilla version wrote {object} in format {format}: use that version or a later one")]
     Newer { object: String, format: u8 },
-    #[error("the cluster is too large for the archive: a recovery point would exceed the size limit")]
+    #[error(
+        "the cluster is too large for the archive: a full backup holds up to 48 TiB, or 6 TiB until the upgrade from \
+         version 0.3.0 is finalized"
+    )]
     TooLarge,
 }
 
@@ -59,6 +62,8 @@ pub enum ChoiceError {
     Empty,
     #[error("the archive location contains several clusters; choose one with --cluster: {}", .0.join(", "))]
     Clusters(Vec<String>),
+    #[error("the archive has no history {0}: run `flotilla archive ls` without --history to list the histories")]
+    NoHistory(String),
     #[error("the archive has no recovery point at or before that time: the earliest is from {:.3}", .0.time())]
     TooEarly(Box<PointName>),
     #[error("the archive has only partial recovery points up to that time: add --partial to use one")]

@@ -34,6 +34,11 @@ impl Generation {
         self.objects.values().map(|object| object.bytes).sum()
     }
 
+    /// When `point` was stored, by the store's clock.
+    pub(super) fn written_ms(&self, point: &PointName) -> i64 {
+        self.objects.get(&point.to_string()).map_or(0, |object| object.written_ms)
+    }
+
     /// `point` and those of its ancestors that are listed, oldest first.
     pub(super) fn ancestry<'a>(&'a self, point: &'a PointName) -> Vec<&'a PointName> {
         let mut chain = vec![point];
@@ -98,16 +103,37 @@ impl Listing {
         })
     }
 
+    /// If `chosen` is dated after `now_ms`, returns a point that may really be newer, because only the times of the two
+    /// points order them.
+    pub fn rival(&self, chosen: &PointName, now_ms: i64) -> Option<&PointName> {
+        let other = self.choose(Some(now_ms), chosen.is_partial).ok().filter(|_| chosen.time_ms > now_ms)?;
+        let generation = self.generations.iter().find(|generation| generation.name == chosen.generation)?;
+        let is_older = other.number < generation.name.number || generation.ancestry(chosen).contains(&other);
+        (!is_older).then_some(other)
+    }
+
     /// The newest of the points that `is_wanted`. From its second point on, a generation follows all points with a
     /// lower number than its own. Its first point does not, since the old generation goes on while that is copied.
     pub(super) fn newest(&self, is_wanted: &dyn Fn(&PointName) -> bool) -> Option<&PointName> {
-        let later = self.points().filter(|point| point.parent != 0 && is_wanted(point));
-        let floor = later.map(|point| point.generation.number).max().unwrap_or(0);
+        let latest = self.generations.iter().rev().find_map(|generation| {
+            Some((generation, generation.points.iter().rfind(|point| point.parent != 0 && is_wanted(point))?))
+        });
+        // An abandoned generation uses up numbers, so the old generation can still gain points with lower numbers than
+        // the new one. The store's clock identifies them, and their times count unless the clock was set back.
+        let is_superseded = |point: &PointName| {
+            let Some((new, last)) = latest else { return false };
+            let first = &new.points[0];
+            let is_concurrent = first.time_ms <= last.time_ms
+                && last.time_ms < point.time_ms
+                && self.generations.iter().any(|old| old.written_ms(point) > new.written_ms(first));
+            point.number < new.name.number && !is_concurrent
+        };
+
         let mut followed = BTreeSet::new();
         let mut tips = Vec::new();
-        for point in self.points().rev().filter(|point| point.number >= floor) {
+        for point in self.points().rev() {
             if !followed.contains(&point.id) {
-                if !is_wanted(point) {
+                if !is_wanted(point) || is_superseded(point) {
                     continue;
                 }
                 tips.push(point);

@@ -59,6 +59,17 @@ fn stored_names_and_points() {
 }
 
 #[test]
+fn the_largest_full_copy_fits_into_a_point() {
+    use crate::archive::point::{POINT_BYTES_MAX, copy_bytes_max};
+
+    let piece = Piece { pack: 9_999_999, offset: 12 << 20, length: 4 << 20, bytes: 4 << 20, sha256: sha256(b"") };
+    let json = format!("{},16777216,", serde_json::to_string(&piece).unwrap());
+    let point_bytes = |has_level6| copy_bytes_max(has_level6) / u64::from(piece.bytes) * json.len() as u64;
+    assert!(point_bytes(true) < POINT_BYTES_MAX as u64);
+    assert!(point_bytes(false) < 256 << 20, "version 0.3.0 reads no larger point");
+}
+
+#[test]
 fn a_newer_format_and_impossible_lengths_are_refused() {
     let json = serde_json::to_string(&point()).unwrap();
     assert!(matches!(Point::decode(&name(), None, &object(2, "?")), Err(FormatError::Newer { format: 2, .. })));
@@ -77,10 +88,7 @@ fn a_newer_format_and_impossible_lengths_are_refused() {
 
     let stored = Compression::Zstd.compress(&vec![0; 1 << 20]).unwrap();
     let piece = |bytes| Piece { pack: 0, offset: 0, length: 0, bytes, sha256: sha256(&stored) };
-    assert_eq!(
-        [9, 1 << 20, 2 << 20].map(|bytes| piece(bytes).decode(None, "", &stored).is_some()),
-        [false, true, false]
-    );
+    assert_eq!([9, 1 << 20, 2 << 20].map(|bytes| piece(bytes).decompress(&stored).is_some()), [false, true, false]);
 }
 
 #[cfg(feature = "tls")]
@@ -108,6 +116,25 @@ mod sealed {
         assert_eq!(key("k").open("name", &sealed).unwrap(), b"text");
         assert_eq!((key("k").open("other", &sealed), key("k").open("name", &sealed[..40])), (None, None));
         assert!(matches!(ArchiveKey::new(format!("{}\n", "k".repeat(31)).as_bytes()), Err(KeyError::Length)));
+    }
+
+    #[tokio::test]
+    async fn every_form_of_a_key_file_reads_a_generation_and_only_the_same_form_continues_it() {
+        let unix = format!("{0}\n{0}\n", "k".repeat(32));
+        let windows = format!("\u{feff}{}", unix.replace('\n', "\r\n"));
+        let little: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big: Vec<u8> = windows.trim_end().encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let files = [unix.into_bytes(), windows.into_bytes(), little, big];
+        for written in &files {
+            let mut place = Place::new();
+            place.archive.key = Some(ArchiveKey::new(written).unwrap());
+            let point = place.generation(&[1]).await.last.unwrap();
+            for kept in &files {
+                place.archive.key = Some(ArchiveKey::new(kept).unwrap());
+                assert_eq!(place.text(&point).await, "a");
+                assert_eq!(place.archive.resume(&place.list().await, &point).await.is_ok(), kept == written);
+            }
+        }
     }
 
     #[test]
