@@ -18,6 +18,7 @@ const NOTICED: &[(&str, usize, &str)] = &[
     ("node/core/src/actors.rs", 1, "the task 'root actor' waits for the root"),
     ("node/admin/src/management/import.rs", 1, "the request that began the import joins it"),
     ("node/amqp/src/connection.rs", 1, "the connection joins its channels"),
+    ("node/core/src/archive/in_flight.rs", 1, "the upload or download that started the transfer joins it"),
     ("node/core/src/cluster/control.rs", 1, "the proposer joins it"),
     ("node/core/src/listening.rs", 2, "the client's connection closes"),
     ("node/core/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),

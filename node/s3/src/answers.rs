@@ -1,4 +1,4 @@
-//! Mends the legal answers that `object_store` refuses, and refuses a listing that it would take for whole.
+//! Adapts the valid responses that `object_store` rejects, and rejects the broken responses that it would accept.
 
 use hyper::StatusCode;
 use hyper::header::{CONTENT_RANGE, ETAG, HeaderValue};
@@ -13,8 +13,36 @@ pub fn is_plain(name: &str) -> bool {
     name.bytes().all(is_safe) && Path::parse(name).is_ok_and(|path| path.as_ref() == name)
 }
 
+/// Finds the temporary failures that `object_store` would not retry, or would even take for a success.
+pub fn check_response(head: &Parts, body: &[u8]) -> Result<(), Failure> {
+    let start = body.trim_ascii_start();
+    if head.status == StatusCode::PARTIAL_CONTENT {
+        // Without a Content-Length, a broken connection looks like the end of the body.
+        if range_length(head).is_some_and(|length| length != body.len()) {
+            return Err(Failure::temporary("the S3 server returned an incomplete response"));
+        }
+    } else if start.starts_with(b"<?xml") || start.starts_with(b"<Error") {
+        let text = String::from_utf8_lossy(body);
+        let failure = Failure::refusal(head.status.as_u16(), &text);
+        if failure.is_disturbed() || (head.status.is_success() && text.contains("</Error>")) {
+            return Err(failure);
+        }
+    }
+    Ok(())
+}
+
+fn range_length(head: &Parts) -> Option<usize> {
+    let (range, _) = head.headers.get(CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
+    let (first, last) = range.split_once('-')?;
+    last.parse::<usize>().ok()?.checked_sub(first.parse().ok()?)?.checked_add(1)
+}
+
 /// Leaves foreign names out of one page of a listing. A single one such as `a//b` would fail all of it.
 pub fn plain_page(page: &str) -> Result<String, Failure> {
+    // `object_store` reads any other XML document as an empty last page.
+    if !page.contains("</ListBucketResult>") || page.contains("</Error>") {
+        return Err(Failure::temporary("the S3 server returned an incomplete listing"));
+    }
     if element(page, "IsTruncated") == Some("true") && element(page, "NextContinuationToken").is_none() {
         return Err(Failure::new(
             "the S3 server returned a truncated listing without a continuation token",

@@ -1,24 +1,27 @@
 //! The four requests of a store, against a bucket. An upload is one request with a signed body, which every S3 takes.
 //! Invariant: an object is missing only if the store says `NoSuchKey`. A wrong bucket or endpoint also answers 404.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{FutureExt, TryStreamExt};
+use futures::FutureExt;
 use node_core::config::ArchiveConfig;
 use node_core::seams::{Net, ObjectError, ObjectFuture, ObjectStore, StoredObject};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::signer::Url;
-use object_store::{BackoffConfig, ObjectMeta, ObjectStore as _, ObjectStoreExt, RetryConfig};
+use object_store::{BackoffConfig, ObjectMeta, ObjectStoreExt, RetryConfig};
 
 use crate::answers::is_plain;
 use crate::failure::Failure;
 use crate::transport::Transport;
 
-/// Bridges a lost connection or a busy moment. The archiver has its own back-off for an outage.
+/// Bridges a lost connection or a busy moment. `RetryingStore` in the core bridges an outage.
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: Duration::from_secs(2), base: 2.0 },
     max_retries: 4,
@@ -29,7 +32,11 @@ const DEFAULT_REGION: &str = "us-east-1";
 const RANGE_END_MAX: u64 = 1 << 48;
 
 pub struct BucketStore {
+    /// Sends the checksum header that Object Lock requires. The value is the hash that the signature needs anyway.
     client: AmazonS3,
+    /// Uploads to a server that rejects the checksum header.
+    without_checksum: AmazonS3,
+    rejects_checksum: AtomicBool,
     bucket: String,
     /// Empty, or ends with `/`.
     prefix: String,
@@ -67,25 +74,56 @@ impl BucketStore {
         let builder = builder.with_bucket_name(bucket).with_region(region).with_retry(RETRY);
         let builder =
             builder.with_disable_bulk_delete(true).with_http_connector(Transport::new(net, config.ca.clone()));
+        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| ObjectError::Failed(error.to_string()));
+        let client = build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?;
         Ok(Self {
-            client: builder.build().map_err(|error| ObjectError::Failed(error.to_string()))?,
+            without_checksum: build(builder.with_credentials(client.credentials().clone()))?,
+            client,
+            rejects_checksum: AtomicBool::new(false),
             bucket: bucket.to_owned(),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
         })
     }
 
-    /// Returns the path of `name`. Gets a role's key first, so that the store is not blamed for the lack of one.
-    async fn prepare(&self, name: &str) -> Result<Path, ObjectError> {
-        if let Err(error) = self.client.credentials().get_credential().await {
-            let cause = Failure::of(&error).cause;
-            let advice = "check that this machine or pod has a role, and can read its token file";
-            return Err(ObjectError::Failed(format!("archive.role provided no credentials: {cause}; {advice}")));
-        }
+    fn path(&self, name: &str) -> Result<Path, ObjectError> {
         Path::parse(format!("{}{name}", self.prefix)).map_err(|error| ObjectError::Failed(error.to_string()))
     }
 
-    fn failed(&self, verb: &str, name: &str, error: &object_store::Error) -> ObjectError {
-        ObjectError::Failed(format!("cannot {verb} s3://{}/{}{name}: {}", self.bucket, self.prefix, Failure::of(error)))
+    async fn credential(&self) -> Result<Arc<AwsCredential>, ObjectError> {
+        self.client.credentials().get_credential().await.map_err(|error| {
+            let failure = Failure::of(&error);
+            let advice = "check that this machine or pod has a role, and can read its token file";
+            failure.error(format!("archive.role provided no credentials: {}; {advice}", failure.cause))
+        })
+    }
+
+    /// Gets a role's credentials first, so that the store is not blamed if there are none.
+    async fn send<T>(
+        &self,
+        verb: &str,
+        name: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, ObjectError> {
+        let credential = self.credential().await?;
+        let mut failure = match request.await {
+            Ok(response) => return Ok(response),
+            Err(error) => Failure::of(&error),
+        };
+        // The credentials may have been rotated while the request was in flight.
+        failure.is_temporary |= self.credential().await? != credential;
+        Err(failure.error(format!("cannot {verb} s3://{}/{}{name}: {failure}", self.bucket, self.prefix)))
+    }
+
+    async fn upload(&self, path: Path, bytes: Bytes) -> object_store::Result<()> {
+        if !self.rejects_checksum.load(Ordering::Relaxed) {
+            match put_aside(self.client.clone(), path.clone(), bytes.clone()).await {
+                Err(error) if may_reject_checksum(&error) => {}
+                uploaded => return uploaded,
+            }
+        }
+        put_aside(self.without_checksum.clone(), path, bytes).await?;
+        self.rejects_checksum.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     fn stored(&self, object: &ObjectMeta) -> Option<StoredObject> {
@@ -97,45 +135,64 @@ impl BucketStore {
 impl ObjectStore for BucketStore {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
         Box::pin(async move {
-            let path = self.prepare(name).await?;
-            let client = self.client.clone();
-            let upload = async move { client.put(&path, bytes.into()).await };
-            begin_aside(upload).await.map(drop).map_err(|error| self.failed("write", name, &error))
+            let path = self.path(name)?;
+            self.send("write", name, self.upload(path, bytes)).await
         })
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes> {
         Box::pin(async move {
-            let path = self.prepare(name).await?;
-            match self.client.get_range(&path, range.start..range.end.min(RANGE_END_MAX)).await {
-                Ok(bytes) => Ok(bytes),
-                Err(error) if has_code(&error, "InvalidRange") => Ok(Bytes::new()),
-                Err(error) if has_code(&error, "NoSuchKey") => Err(ObjectError::Missing(name.to_owned())),
-                Err(error) => Err(self.failed("read", name, &error)),
-            }
+            let path = self.path(name)?;
+            let request = async {
+                match self.client.get_range(&path, range.start..range.end.min(RANGE_END_MAX)).await {
+                    Err(error) if has_code(&error, "InvalidRange") => Ok(Some(Bytes::new())),
+                    Err(error) if has_code(&error, "NoSuchKey") => Ok(None),
+                    read => read.map(Some),
+                }
+            };
+            self.send("read", name, request).await?.ok_or_else(|| ObjectError::Missing(name.to_owned()))
         })
     }
 
     fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
         Box::pin(async move {
-            let mut listing = self.client.list(Some(&self.prepare(prefix).await?));
+            let start = format!("{}{prefix}", self.prefix);
+            let start = if start.is_empty() { None } else { Some(start.as_str()) };
+            let mut options = PaginatedListOptions::default();
+            let mut tokens = BTreeSet::new();
             let mut objects = Vec::new();
-            while let Some(object) = listing.try_next().await.map_err(|error| self.failed("list", prefix, &error))? {
-                objects.extend(self.stored(&object));
+            loop {
+                let page = self.send("list", prefix, self.client.list_paginated(start, options.clone())).await?;
+                objects.extend(page.result.objects.iter().filter_map(|object| self.stored(object)));
+
+                let Some(token) = page.page_token.filter(|token| !token.is_empty()) else { return Ok(objects) };
+                if !tokens.insert(token.clone()) {
+                    let message = "the S3 server repeats a page of a listing; use a server that supports ListObjectsV2";
+                    return Err(ObjectError::Failed(message.to_owned()));
+                }
+                options.page_token = Some(token);
             }
-            Ok(objects)
         })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {
         Box::pin(async move {
-            let path = self.prepare(name).await?;
-            match self.client.delete(&path).await {
-                Err(error) if !has_code(&error, "NoSuchKey") => Err(self.failed("delete", name, &error)),
-                _ => Ok(()),
-            }
+            let path = self.path(name)?;
+            let request = async {
+                match self.client.delete(&path).await {
+                    Err(error) if has_code(&error, "NoSuchKey") => Ok(()),
+                    deleted => deleted,
+                }
+            };
+            self.send("delete", name, request).await
         })
     }
+}
+
+/// S3 has no single error code for an unsupported header.
+fn may_reject_checksum(error: &object_store::Error) -> bool {
+    let failure = Failure::of(error);
+    matches!(failure.status, Some(400 | 501)) && !failure.is_temporary
 }
 
 fn has_code(error: &object_store::Error, code: &str) -> bool {
@@ -145,10 +202,8 @@ fn has_code(error: &object_store::Error, code: &str) -> bool {
 /// An upload hashes its whole body before it first waits. That step runs on another thread, not on one that serves
 /// clients. The rest stays with the caller, who can drop it.
 #[allow(clippy::disallowed_methods, reason = "this is a seam, which the simulation does not link")]
-async fn begin_aside<T: Send + 'static>(
-    upload: impl Future<Output = object_store::Result<T>> + Send + 'static,
-) -> object_store::Result<T> {
-    let mut upload = upload.boxed();
+async fn put_aside(client: AmazonS3, path: Path, bytes: Bytes) -> object_store::Result<()> {
+    let mut upload = async move { client.put(&path, bytes.into()).await.map(drop) }.boxed();
     let begun = tokio::task::spawn_blocking(move || match (&mut upload).now_or_never() {
         Some(result) => std::future::ready(result).boxed(),
         None => upload,

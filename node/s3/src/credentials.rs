@@ -5,11 +5,14 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use node_core::config::ArchiveConfig;
 use node_core::seams::ObjectError;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::CredentialProvider;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use parking_lot::Mutex;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -25,15 +28,36 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 8] = [
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", AmazonS3ConfigKey::MetadataEndpoint),
 ];
 
-/// A builder that knows how to log in, and nothing else. Its `Debug` shows the secret key.
+/// Reads the file for each request, because a transfer can outlast a session token.
+#[derive(Debug)]
+struct FileCredentials {
+    path: PathBuf,
+    /// Used while the file is missing or incomplete, as it may be during its replacement.
+    last: Mutex<Arc<AwsCredential>>,
+}
+
+#[async_trait::async_trait]
+impl CredentialProvider for FileCredentials {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let mut last = self.last.lock();
+        if let Ok(credential) = read(&self.path) {
+            *last = Arc::new(credential);
+        }
+        Ok(Arc::clone(&last))
+    }
+}
+
+/// A builder that knows how to log in, and nothing else.
 pub fn login(
     config: &ArchiveConfig,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<AmazonS3Builder, ObjectError> {
     if let Some(path) = &config.credentials_file {
         let refused = |why: String| ObjectError::Failed(format!("archive.credentials_file {}: {why}", path.display()));
-        let text = read(path).map_err(|error| refused(error.to_string()))?;
-        return parse(&text).map_err(refused);
+        let last = Mutex::new(Arc::new(read(path).map_err(refused)?));
+        return Ok(AmazonS3Builder::new().with_credentials(Arc::new(FileCredentials { path: path.clone(), last })));
     }
     if !config.role {
         let words = "S3 requires credentials: set archive.credentials_file, or set archive.role to use a cloud role";
@@ -49,14 +73,15 @@ pub fn login(
     Ok(builder)
 }
 
-fn read(path: &Path) -> std::io::Result<String> {
+fn read(path: &Path) -> Result<AwsCredential, String> {
     let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
+    read.map_err(|error| error.to_string())?;
+    parse(&text)
 }
 
 /// Takes the profile `default`, or the only one.
-fn parse(text: &str) -> Result<AmazonS3Builder, String> {
+fn parse(text: &str) -> Result<AwsCredential, String> {
     let mut profiles: BTreeMap<&str, BTreeMap<String, &str>> = BTreeMap::new();
     let mut current = "default";
     for line in text.trim_start_matches('\u{FEFF}').lines().map(str::trim) {
@@ -81,11 +106,8 @@ fn parse(text: &str) -> Result<AmazonS3Builder, String> {
             "the file must contain the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...`".to_owned()
         );
     };
-    let builder = AmazonS3Builder::new().with_access_key_id(id).with_secret_access_key(secret);
-    Ok(match value("aws_session_token")? {
-        Some(token) => builder.with_token(token),
-        None => builder,
-    })
+    let token = value("aws_session_token")?.map(str::to_owned);
+    Ok(AwsCredential { key_id: id.to_owned(), secret_key: secret.to_owned(), token })
 }
 
 /// People quote these values as they do in the node's TOML, and the store would only call the key wrong.
@@ -105,10 +127,8 @@ mod tests {
         for text in
             [keys.to_owned(), quoted, format!("\u{FEFF}[own]\n{keys}"), format!("{other}[default]\n{keys}{other}")]
         {
-            let builder = parse(&text).unwrap();
-            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).unwrap(), "id");
-            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::SecretAccessKey).unwrap(), "a/b+c==");
-            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::Token), None);
+            let expected = AwsCredential { key_id: "id".to_owned(), secret_key: "a/b+c==".to_owned(), token: None };
+            assert_eq!(parse(&text).unwrap(), expected);
         }
     }
 

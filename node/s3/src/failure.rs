@@ -3,11 +3,21 @@
 
 use std::error::Error;
 
+use node_core::seams::ObjectError;
 use object_store::RetryError;
 
 pub const CHECK_ENDPOINT: &str = "check archive.endpoint, and that the S3 server is running";
 const CHECK_LOGIN: &str = "check the access key of archive.credentials_file or the role, and that it has \
     permission to list, read, write and delete objects in the archive location";
+/// These codes have a 4xx status, but say that the request was disturbed, not that it is wrong.
+const DISTURBED: [&str; 6] = [
+    "RequestTimeout",
+    "OperationAborted",
+    "IncompleteBody",
+    "BadDigest",
+    "XAmzContentSHA256Mismatch",
+    "XAmzContentChecksumMismatch",
+];
 /// Longer than any code or region.
 const WORD_BYTES_MAX: usize = 48;
 
@@ -18,11 +28,25 @@ pub struct Failure {
     advice: String,
     /// S3's name for the error, if the store gave one.
     pub code: Option<String>,
+    pub status: Option<u16>,
+    pub is_temporary: bool,
 }
 
 impl Failure {
     pub fn new(cause: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { cause: cause.into(), advice: advice.into(), code: None }
+        Self { cause: cause.into(), advice: advice.into(), code: None, status: None, is_temporary: false }
+    }
+
+    pub fn temporary(cause: impl Into<String>) -> Self {
+        Self { is_temporary: true, ..Self::new(cause, CHECK_ENDPOINT) }
+    }
+
+    pub fn is_disturbed(&self) -> bool {
+        self.code.as_deref().is_some_and(|code| DISTURBED.contains(&code))
+    }
+
+    pub fn error(&self, message: String) -> ObjectError {
+        if self.is_temporary { ObjectError::Unavailable(message) } else { ObjectError::Failed(message) }
     }
 
     pub fn of(error: &object_store::Error) -> Self {
@@ -31,11 +55,11 @@ impl Failure {
         }
         match find::<RetryError>(error).and_then(|refusal| Some((refusal.status()?, refusal.body()?))) {
             Some((status, body)) => Self::refusal(status.as_u16(), body),
-            None => Self::new("no valid response from the server", CHECK_ENDPOINT),
+            None => Self::temporary("no valid response from the server"),
         }
     }
 
-    fn refusal(status: u16, body: &str) -> Self {
+    pub fn refusal(status: u16, body: &str) -> Self {
         let code = element(body, "Code").filter(|code| is_word(code));
         // Garage has no codes of its own for a wrong clock and a full bucket.
         let is_skewed = code == Some("RequestTimeTooSkewed") || body.contains("Date is too old");
@@ -51,7 +75,10 @@ impl Failure {
             _ => CHECK_ENDPOINT.to_owned(),
         };
         let cause = format!("the server returned HTTP {status} {}", code.unwrap_or("without an S3 error code"));
-        Self { cause, advice, code: code.map(str::to_owned) }
+        let is_busy = matches!(status, 200 | 408 | 429 | 500..) && !matches!(status, 501 | 507) && !is_full;
+        // The program that renews a session token may be late.
+        let is_temporary = is_busy || code.is_some_and(|code| code == "ExpiredToken" || DISTURBED.contains(&code));
+        Self { cause, advice, code: code.map(str::to_owned), status: Some(status), is_temporary }
     }
 }
 

@@ -75,7 +75,7 @@ impl Mock {
 
     fn store_with(&self, mut config: ArchiveConfig, variables: &[(&str, String)]) -> BucketStore {
         let credentials = file(CREDENTIALS);
-        config.credentials_file = (!config.role).then(|| credentials.path().to_owned());
+        config.credentials_file = config.credentials_file.or((!config.role).then(|| credentials.path().to_owned()));
         config.endpoint = config.endpoint.or(Some(format!("http://{STORE}")));
         let variable = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.clone());
         BucketStore::new("ships", "prod", &config, login(&config, variable).unwrap(), Arc::new(self.clone())).unwrap()
@@ -114,7 +114,9 @@ fn page(key: &str, more: &str) -> String {
 
 /// The words of a failed read, which hold no secret.
 async fn failure(store: &BucketStore) -> String {
-    let Err(ObjectError::Failed(words)) = store.get("a", 0..1).await else { panic!("the read does not fail") };
+    let Err(ObjectError::Failed(words) | ObjectError::Unavailable(words)) = store.get("a", 0..1).await else {
+        panic!("the read does not fail")
+    };
     assert!(!words.contains("sword"), "{words}");
     words
 }
@@ -188,6 +190,70 @@ async fn a_busy_or_silent_store_is_asked_again_but_not_for_ever() {
 
     assert!(failure(&Mock::answering(&vec![SILENCE.to_owned(); 9]).store()).await.contains("did not respond"));
     assert!(failure(&Mock::default().store()).await.contains(&format!("the connection to {STORE} failed")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn temporary_failures_are_told_from_permanent_ones() {
+    for (response, is_temporary) in [
+        (refusal(503, "SlowDown", ""), true),
+        (refusal(400, "RequestTimeout", ""), true),
+        (refusal(409, "OperationAborted", ""), true),
+        (refusal(400, "ExpiredToken", ""), true),
+        (refusal(200, "InternalError", ""), true),
+        (answer("206 Partial\r\ncontent-range: bytes 0-2/3", "ab"), true),
+        (refusal(403, "InvalidAccessKeyId", ""), false),
+        (refusal(404, "NoSuchBucket", ""), false),
+        (refusal(507, "XMinioStorageFull", ""), false),
+    ] {
+        let error = Mock::answering(&vec![response; 5]).store().get("a", 0..999).await.unwrap_err();
+        assert_eq!(matches!(error, ObjectError::Unavailable(_)), is_temporary, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_page_is_requested_again_and_an_endless_listing_fails() {
+    let first = page("prod/a", "<NextContinuationToken>next</NextContinuationToken>");
+    for body in ["<Error><Code>InternalError</Code></Error>", "<html></html>", "<ListBucketResult>", ""] {
+        let store = Mock::answering(&[first.clone(), answer("200 OK", body), page("prod/b", "")]).store();
+        assert_eq!(store.list("").await.unwrap().len(), 2, "{body}");
+    }
+    let store = Mock::answering(&[first.clone(), first]).store();
+    assert!(store.list("").await.unwrap_err().to_string().contains("repeats a page"));
+}
+
+#[tokio::test]
+async fn uploads_have_a_checksum_header_unless_the_server_rejects_it() {
+    let ok = answer("200 OK", "");
+    let mock = Mock::answering(&[ok.clone(), refusal(501, "NotImplemented", ""), ok.clone(), ok]);
+    let store = mock.store();
+    for _ in 0..3 {
+        store.put("a", Bytes::from_static(b"abc")).await.unwrap();
+    }
+    let has_checksum = |index: usize| mock.request(index).contains("x-amz-checksum-sha256: ungwv48bz+pbqude");
+    assert_eq!([0, 1, 2, 3].map(has_checksum), [true, true, false, false]);
+}
+
+#[tokio::test]
+async fn each_request_uses_the_last_complete_credentials_file() {
+    let credentials = file(CREDENTIALS);
+    let mock = Mock::answering(&vec![answer("204 Deleted", ""); 2]);
+    let config = ArchiveConfig { credentials_file: Some(credentials.path().to_owned()), ..ArchiveConfig::default() };
+    let store = mock.store_with(config, &[]);
+    for (index, text) in ["aws_access_key_id=new\naws_secret_access_key=b", ""].into_iter().enumerate() {
+        std::fs::write(credentials.path(), text).unwrap();
+        store.delete("a").await.unwrap();
+        assert!(mock.request(index).contains("credential=new/"));
+    }
+}
+
+#[tokio::test]
+async fn concurrent_requests_reuse_their_connections() {
+    let mock = Mock::answering(&vec![answer("204 Deleted", ""); 24]);
+    let store = mock.store();
+    for _ in 0..3 {
+        futures::future::try_join_all((0..8).map(|_| store.delete("a"))).await.unwrap();
+    }
+    assert_eq!(mock.dialled.lock().len(), 8);
 }
 
 #[tokio::test]

@@ -23,14 +23,16 @@ use object_store::client::{
 use object_store::signer::Url;
 use parking_lot::Mutex;
 
-use crate::answers::{as_range, plain_page};
+use crate::answers::{as_range, check_response, plain_page};
 use crate::failure::{CHECK_ENDPOINT, Failure, region_advice};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the beginning of an answer, and for each further part.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// An upload gets the time that it takes at this rate, besides.
-const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 32 << 10;
+/// More than the concurrent requests of an upload or a download.
+const IDLE_CONNECTIONS_MAX: usize = 32;
 const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// How far a declared length is believed: a pack fits.
 const RESERVED_BYTES_MAX: u64 = 32 << 20;
@@ -46,8 +48,8 @@ pub struct Transport {
     net: Arc<dyn Net>,
     /// Replaces the system's CAs.
     ca: Option<PathBuf>,
-    /// The last connection that served well. `object_store` makes a transport for each host.
-    idle: Mutex<Option<Connection>>,
+    /// The most recently used connection is last. `object_store` makes a transport for each host.
+    idle: Mutex<Vec<Connection>>,
 }
 
 struct Connection {
@@ -58,11 +60,11 @@ struct Connection {
 
 impl Transport {
     pub fn new(net: Arc<dyn Net>, ca: Option<PathBuf>) -> Self {
-        Self { net, ca, idle: Mutex::new(None) }
+        Self { net, ca, idle: Mutex::default() }
     }
 
     async fn connection(&self, address: &str, is_encrypted: bool) -> Result<Connection, HttpError> {
-        let idle = self.idle.lock().take();
+        let idle = self.idle.lock().pop();
         if let Some(mut idle) = idle
             && drive(&mut idle.driver, idle.sender.ready()).await.is_ok()
         {
@@ -86,6 +88,13 @@ impl Transport {
         }
         let (sender, driver) = handshake(TokioIo::new(stream)).await.map_err(|error| broken(address, &error))?;
         Ok(Connection { sender, driver: driver.map(drop).boxed().fuse() })
+    }
+
+    fn keep(&self, connection: Connection) {
+        let mut idle = self.idle.lock();
+        if idle.len() < IDLE_CONNECTIONS_MAX {
+            idle.push(connection);
+        }
     }
 
     fn tls_client(&self) -> Result<tls::Client, HttpError> {
@@ -119,10 +128,13 @@ impl HttpService for Transport {
         let address = aim(&mut request).ok_or_else(|| fatal("the address is not a valid URL", CHECK_ENDPOINT))?;
         let mut connection = within(CONNECT_TIMEOUT, &address, self.connection(&address, is_encrypted)).await??;
 
+        let has_body = request.body().content_length() > 0;
         let upload = Duration::from_secs(request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
         let answer = drive(&mut connection.driver, connection.sender.send_request(request));
-        let answer = within(ANSWER_TIMEOUT + upload, &address, answer).await?;
-        let (mut head, body) = answer.map_err(|error| broken(&address, &error))?.into_parts();
+        let answer = within(ANSWER_TIMEOUT + upload, &address, answer).await;
+        let answer = answer.and_then(|answer| answer.map_err(|error| broken(&address, &error)));
+        // The idle connections have probably failed too, and each of them would cost a retry.
+        let (mut head, body) = answer.inspect_err(|_| self.idle.lock().clear())?.into_parts();
         if head.status.is_redirection() {
             let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
             let cause =
@@ -131,11 +143,14 @@ impl HttpService for Transport {
         }
 
         let mut bytes = drive(&mut connection.driver, read(&address, body)).await?;
+        // A server may reject an upload before it has read the body.
+        if head.status.is_success() || !has_body {
+            self.keep(connection);
+        }
+        check_response(&head, &bytes).map_err(http_error)?;
         if head.status.is_success() {
-            *self.idle.lock() = Some(connection);
             if is_listing {
-                let page = plain_page(&String::from_utf8_lossy(&bytes));
-                bytes = page.map_err(|failure| HttpError::new(HttpErrorKind::InvalidRequest, failure))?.into_bytes();
+                bytes = plain_page(&String::from_utf8_lossy(&bytes)).map_err(http_error)?.into_bytes();
             } else if is_range {
                 as_range(&mut head, bytes.len());
             }
@@ -193,10 +208,15 @@ fn broken(address: &str, error: &hyper::Error) -> HttpError {
 }
 
 fn transient(kind: HttpErrorKind, cause: String) -> HttpError {
-    HttpError::new(kind, Failure::new(cause, CHECK_ENDPOINT))
+    HttpError::new(kind, Failure::temporary(cause))
 }
 
-/// `object_store` does not try again after this kind.
 fn fatal(cause: impl Into<String>, advice: impl Into<String>) -> HttpError {
-    HttpError::new(HttpErrorKind::InvalidRequest, Failure::new(cause, advice))
+    http_error(Failure::new(cause, advice))
+}
+
+/// The kind tells `object_store` whether to retry.
+fn http_error(failure: Failure) -> HttpError {
+    let kind = if failure.is_temporary { HttpErrorKind::Request } else { HttpErrorKind::InvalidRequest };
+    HttpError::new(kind, failure)
 }

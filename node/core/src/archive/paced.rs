@@ -1,5 +1,5 @@
 //! A store whose requests have deadlines, and together keep to `archive.bytes_per_second`.
-//! Never retries: the next round does.
+//! Listings have no deadline here, because their duration grows with the archive.
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use crate::config::units::duration_in_words;
 use crate::seams::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
-/// A slower store counts as hanging.
-const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
+/// A slower store counts as hanging. Concurrent requests share the bandwidth, and this rate is for each of them.
+const BYTES_PER_SECOND_MIN: u64 = 32 << 10;
 /// No request carries much more than a pack, whatever range it names.
 const REQUEST_BYTES_MAX: u64 = 16 << 20;
 /// Stores take the rate in such turns, so that a round gets half of it beside a whole copy or a check.
@@ -34,7 +34,8 @@ impl PacedStore {
     async fn within<T>(&self, bytes: u64, request: ObjectFuture<'_, T>) -> Result<T, ObjectError> {
         let limit = self.timeout + Duration::from_secs(bytes.min(REQUEST_BYTES_MAX) / BYTES_PER_SECOND_MIN);
         let late = |_| {
-            ObjectError::Failed(format!("the archive location did not respond within {}", duration_in_words(limit)))
+            let limit = duration_in_words(limit);
+            ObjectError::Unavailable(format!("the archive location did not respond within {limit}"))
         };
         timeout(limit, request).await.map_err(late)?
     }
@@ -68,7 +69,7 @@ impl ObjectStore for PacedStore {
     }
 
     fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
-        Box::pin(self.within(REQUEST_BYTES_MAX, self.store.list(prefix)))
+        self.store.list(prefix)
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures::future::join_all;
-use jiff::Timestamp;
 use model::GroupId;
 
 use super::chain::{Chain, REQUESTS_MAX, ReadPoint, generation_of};
@@ -95,7 +94,7 @@ impl OpenPoint<'_> {
             format: if self.name.is_partial { Manifest::FORMAT_PARTIAL } else { Manifest::FORMAT },
             version: self.chain.rest.version.clone(),
             cluster_id: self.generation.name.cluster_id.clone(),
-            time: Timestamp::from_second(self.name.time().as_second()).unwrap_or_default().to_string(),
+            time: format!("{:.3}", self.name.time()),
             parts,
             deleted: self.chain.rest.deleted.clone(),
             left_out: self.chain.rest.left_out.clone(),

@@ -5,27 +5,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use model::GroupId;
 use model::named::is_default;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use wire::compression::Compression;
 
 use super::error::{CHANGED, FormatError, KeyError};
 use super::key::ArchiveKey;
 use super::names::{GenerationName, PointName};
-use crate::backup::{Held, LeftOut, hex};
+use crate::backup::{Held, LeftOut, Sha256, hex};
 
 const MAGIC: &[u8] = b"FLOTILLA";
 const FORMAT: u8 = 1;
 
-/// What one request writes, and what the archiver holds in memory.
+/// What one request writes.
 pub(super) const PACK_BYTES_MAX: usize = 16 << 20;
 /// The frames of one piece. A node mostly sends half as much at a time.
 pub(super) const PIECE_BYTES_MAX: usize = 8 << 20;
-/// The JSON of a point, which is enough for a whole copy of 6 TiB.
-pub(super) const POINT_BYTES_MAX: usize = 256 << 20;
+/// The JSON of a point, which is enough for a full copy of 48 TiB.
+pub(super) const POINT_BYTES_MAX: usize = 2 << 30;
+/// The JSON that version 0.3.0 reads, which is enough for 6 TiB.
+const LEVEL5_POINT_BYTES_MAX: usize = 256 << 20;
+/// A piece of 4 MiB takes less than 170 bytes of JSON.
+const FRAME_BYTES_PER_POINT_BYTE: u64 = 24 << 10;
 const _: () = assert!(2 * PIECE_BYTES_MAX <= PACK_BYTES_MAX);
 
 /// How a point differs from its parent.
@@ -153,18 +157,28 @@ impl Piece {
         format!("{generation}/{point:016x}/{}", group.0)
     }
 
-    /// The frames; `None` if `stored` is not what the point describes.
-    pub fn decode(&self, key: Option<&ArchiveKey>, context: &str, stored: &[u8]) -> Option<Vec<u8>> {
-        if sha256(stored) != self.sha256 {
+    /// The compressed frames; `None` if `stored` is not what the point describes.
+    pub fn unseal(&self, key: Option<&ArchiveKey>, context: &str, stored: Bytes) -> Option<Bytes> {
+        if sha256(&stored) != self.sha256 {
             return None;
         }
-        let bytes = self.bytes as usize;
-        let frames = match key {
-            Some(key) => Compression::Zstd.decompress(&key.open(context, stored)?, bytes),
-            None => Compression::Zstd.decompress(stored, bytes),
-        };
-        frames.ok().filter(|frames| frames.len() == bytes)
+        match key {
+            Some(key) => key.open(context, &stored).map(Bytes::from),
+            None => Some(stored),
+        }
     }
+
+    /// The frames; `None` if their length is not what the point describes.
+    pub fn decompress(&self, compressed: &[u8]) -> Option<Vec<u8>> {
+        let bytes = self.bytes as usize;
+        Compression::Zstd.decompress(compressed, bytes).ok().filter(|frames| frames.len() == bytes)
+    }
+}
+
+/// The size of the largest full copy that a point can describe.
+pub(super) fn copy_bytes_max(has_level6: bool) -> u64 {
+    let point_bytes = if has_level6 { POINT_BYTES_MAX } else { LEVEL5_POINT_BYTES_MAX };
+    point_bytes as u64 * FRAME_BYTES_PER_POINT_BYTE
 }
 
 /// Compresses and seals.
@@ -182,7 +196,10 @@ pub(super) fn sha256(bytes: &[u8]) -> String {
 }
 
 fn checksum(name: &str, bytes: &[u8]) -> [u8; 32] {
-    Sha256::new_with_prefix(name).chain_update(bytes).finalize().into()
+    let mut hash = Sha256::new();
+    hash.update(name.as_bytes());
+    hash.update(bytes);
+    hash.finalize()
 }
 
 /// Runs long work while this thread's other tasks move to another worker, if there is one.

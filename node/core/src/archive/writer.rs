@@ -1,5 +1,6 @@
 //! Writes one point: its packs as they fill, and then the point itself.
-//! Invariants: a point is stored only after all its packs; memory holds one pack; no name is written twice.
+//! Invariants: a point is stored only after all its packs; memory holds `UPLOADS_MAX` packs and the pack that is being
+//! filled; no name is written with two different contents.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,14 @@ use model::planted::{self, Bug};
 
 use super::chain::Chain;
 use super::error::{FormatError, KeyError};
+use super::in_flight::InFlight;
 use super::names::{PointName, random_id};
 use super::place::Archive;
 use super::point::{Change, PACK_BYTES_MAX, PIECE_BYTES_MAX, Piece, Point, blocking, sha256, wrap};
 use crate::backup::{self, Copied, Held, Sink};
+
+/// The number of packs that are uploaded concurrently.
+pub(super) const UPLOADS_MAX: usize = 4;
 
 /// The sink of one copy. It ends with [`Self::store`], or with [`Self::abandon`] if the copy fails.
 pub struct PointWriter {
@@ -23,6 +28,7 @@ pub struct PointWriter {
     point: Point,
     /// The pack that follows those of `point`.
     pack: Vec<u8>,
+    uploads: InFlight<()>,
 }
 
 impl Archive {
@@ -36,7 +42,14 @@ impl Archive {
         }
         let point =
             Point { version: env!("CARGO_PKG_VERSION").to_owned(), parent: chain.link.clone(), ..Point::default() };
-        Ok(PointWriter { archive: self.clone(), chain: chain.clone(), id: random_id(), point, pack: Vec::new() })
+        Ok(PointWriter {
+            archive: self.clone(),
+            chain: chain.clone(),
+            id: random_id(),
+            point,
+            pack: Vec::new(),
+            uploads: InFlight::new(),
+        })
     }
 }
 
@@ -76,9 +89,14 @@ impl PointWriter {
         let context = Piece::context(&self.chain.generation, self.id, group);
         let stored = blocking(|| wrap(self.archive.key.as_ref(), &context, frames))?;
         if self.pack.len() + stored.len() > PACK_BYTES_MAX {
-            self.archive.check_marker().await?;
+            self.await_uploads(UPLOADS_MAX - 1).await?;
             let (name, bytes) = self.close_pack();
-            self.archive.store.put(&name, bytes).await?;
+            let archive = self.archive.clone();
+            self.uploads.start(async move {
+                archive.check_marker().await?;
+                archive.store.put(&name, bytes).await.map_err(FormatError::from)
+            });
+            self.pack.reserve_exact(PACK_BYTES_MAX);
         }
 
         let offset = self.pack.len() as u32;
@@ -88,6 +106,18 @@ impl PointWriter {
         });
         let pack = self.point.packs.len() as u32;
         Ok(Piece { pack, offset, length: stored.len() as u32, bytes: frames.len() as u32, sha256 })
+    }
+
+    /// Waits until at most `limit` uploads remain.
+    async fn await_uploads(&mut self, limit: usize) -> Result<(), FormatError> {
+        while let Some(uploaded) = self.uploads.next_above(limit).await {
+            if uploaded.is_err() {
+                // A canceled upload could take effect after its pack is deleted, and keep a full store full.
+                while self.uploads.next_above(0).await.is_some() {}
+                return uploaded;
+            }
+        }
+        Ok(())
     }
 
     fn close_pack(&mut self) -> (String, Bytes) {
@@ -134,6 +164,7 @@ impl PointWriter {
 
     /// Deletes the packs while the store answers. Pruning finds those that stay.
     pub async fn abandon(self) {
+        drop(self.uploads);
         for number in 0..self.point.packs.len() {
             if self.archive.store.delete(&self.chain.generation.pack(self.id, number)).await.is_err() {
                 return;
@@ -174,6 +205,7 @@ impl PointWriter {
         if planted::is(Bug::PointBeforePack) {
             self.archive.store.put(&name.to_string(), point.clone()).await?;
         }
+        self.await_uploads(0).await?;
         if let Some((name, bytes)) = last_pack {
             self.archive.store.put(&name, bytes).await?;
         }

@@ -20,6 +20,9 @@ pub enum ObjectError {
     /// Says what failed and what to mend, and holds no secret. A write may have taken effect all the same.
     #[error("{0}")]
     Failed(String),
+    /// Like `Failed`, but the same request may succeed later without an operator's help.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 /// An object in a listing.
@@ -39,6 +42,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Gives fewer bytes if the object ends within `range`, which is never empty.
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes>;
     /// All objects below `prefix`, at any depth and in any order. The prefix is empty or ends with `/`.
+    /// A listing can take any amount of time, so the store itself must fail a listing that makes no progress.
     fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>>;
     /// Succeeds also if the object is missing.
     fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()>;

@@ -6,15 +6,21 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
 /// A request to a mount that hangs keeps its thread after its deadline, and the node's other work shares the pool.
 const THREADS_MAX: usize = 16;
 static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
+/// A listing fails if it finds no further file for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct FolderStore {
     root: PathBuf,
@@ -46,6 +52,7 @@ impl FolderStore {
             });
             match done.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
                 Ok(found) => found.ok_or_else(|| ObjectError::Missing(name.to_owned())),
+                Err(error) if is_temporary(&error) => Err(ObjectError::Unavailable(format!("{shown}: {error}"))),
                 Err(error) => Err(ObjectError::Failed(format!("{shown}: {error}"))),
             }
         })
@@ -70,7 +77,19 @@ impl ObjectStore for FolderStore {
 
     fn list<'a>(&'a self, prefix: &'a str) -> ObjectFuture<'a, Vec<StoredObject>> {
         let start = prefix.to_owned();
-        self.run(prefix, move |path| walk(path, &start).map(Some))
+        let has_advanced = Arc::new(AtomicBool::new(false));
+        let shared = has_advanced.clone();
+        let mut listing = self.run(prefix, move |path| walk(path, &start, &shared).map(Some));
+        Box::pin(async move {
+            loop {
+                if let Ok(listed) = timeout(STALL_TIMEOUT, &mut listing).await {
+                    return listed;
+                }
+                if !has_advanced.swap(false, Ordering::Relaxed) {
+                    return Err(ObjectError::Unavailable(format!("{} did not respond in time", self.root.display())));
+                }
+            }
+        })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> ObjectFuture<'a, ()> {
@@ -96,13 +115,18 @@ fn write(path: &Path, depth: usize, bytes: &[u8]) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(FolderStore::UNFINISHED);
 
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
+    // An attempt that timed out may still be running beside its retry. Both write the same bytes, so neither may empty
+    // the file, and either may rename it.
+    let mut file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&unfinished)?;
+    let written = file.write_all(bytes).and_then(|()| file.set_len(bytes.len() as u64));
+    if let Err(error) = written.and_then(|()| file.sync_all()) {
         // A full disk gets its space back.
         drop(fs::remove_file(&unfinished));
         return Err(error);
     }
-    fs::rename(&unfinished, path)?;
+    if if_present(fs::rename(&unfinished, path))?.is_none() {
+        fs::metadata(path)?;
+    }
     path.ancestors().skip(1).take(depth.max(new_folders + 1)).try_for_each(sync)
 }
 
@@ -111,11 +135,14 @@ fn sync(folder: &Path) -> io::Result<()> {
 }
 
 /// Follows no link, and passes over what is deleted meanwhile.
-fn walk(folder: &Path, prefix: &str) -> io::Result<Vec<StoredObject>> {
+fn walk(folder: &Path, prefix: &str, has_advanced: &AtomicBool) -> io::Result<Vec<StoredObject>> {
     let mut objects = Vec::new();
     let entries = if_present(fs::read_dir(folder));
-    for entry in entries.map_err(|error| io::Error::other(format!("./{prefix}: {error}")))?.into_iter().flatten() {
+    for entry in
+        entries.map_err(|error| io::Error::new(error.kind(), format!("./{prefix}: {error}")))?.into_iter().flatten()
+    {
         let entry = entry?;
+        has_advanced.store(true, Ordering::Relaxed);
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         let Some(metadata) = if_present(entry.metadata())? else { continue };
         if metadata.is_file() {
@@ -125,10 +152,16 @@ fn walk(folder: &Path, prefix: &str) -> io::Result<Vec<StoredObject>> {
                 written_ms: metadata.mtime().saturating_mul(1000),
             });
         } else if metadata.is_dir() && name != "lost+found" {
-            objects.extend(walk(&entry.path(), &format!("{name}/"))?);
+            objects.extend(walk(&entry.path(), &format!("{name}/"), has_advanced)?);
         }
     }
     Ok(objects)
+}
+
+/// Whether a network file system has lost its server.
+fn is_temporary(error: &io::Error) -> bool {
+    use ErrorKind::{HostUnreachable, NetworkUnreachable, NotConnected, StaleNetworkFileHandle, TimedOut};
+    matches!(error.kind(), HostUnreachable | NetworkUnreachable | NotConnected | StaleNetworkFileHandle | TimedOut)
 }
 
 fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -140,8 +173,6 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::FutureExt;
 
     use super::*;
