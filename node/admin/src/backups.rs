@@ -20,7 +20,9 @@ impl From<BackupError> for Problem {
             BackupError::TooMany => StatusCode::TOO_MANY_REQUESTS,
             BackupError::Deleted => StatusCode::GONE,
             BackupError::NotHeld => StatusCode::CONFLICT,
-            BackupError::TooSlow | BackupError::Unreadable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            BackupError::TooSlow | BackupError::NeedsSpace | BackupError::Unreadable(_) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         };
         Self::new(status, refusal.to_string())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::GroupId;
 use node::access::{Caller, Permit};
-use node::backup::{Copied, CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
+use node::backup::{BackupError, Copied, CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
 use node::rooms::Rooms;
 use raft::backup::Replay;
 use tokio::time::{Instant, sleep, timeout};
@@ -178,6 +178,28 @@ async fn a_sink_that_hangs_keeps_only_the_log_that_it_waits_for_and_only_until_a
     all[0].check_free_space();
     assert!(matches!(timeout(WAIT_TIMEOUT, sink.copy(all[0])).await, Ok(Err(CopyError::Stopped(_)))));
     assert_eq!(pinned(), [0, 0, 0]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_backup_loses_the_logs_with_deleted_records_before_the_disk_alarm() {
+    let world = World::new(1, 1);
+    let node = world.found().await.remove(0);
+    let rooms = node.rooms();
+    let partitions = topic(&[rooms], "t", 2, 1).await;
+    let groups: Vec<GroupId> = rooms.image().topic("t").unwrap().partitions.iter().map(|one| one.group).collect();
+    append(&[rooms], partitions[0], &"large".repeat(100_000)).await;
+    append(&[rooms], partitions[1], "kept").await;
+    let caller = Caller::owner();
+    rooms.backups.pause(&caller, 1).await.unwrap();
+    rooms.backups.resume(1).await.unwrap();
+    rooms.log.delete_records(Permit::node(partitions[0]), -1).await.unwrap();
+
+    world.disks[&1].set_free(2 * rooms.config().storage.disk_free_bytes_min);
+    eventually("the log is purged", || spaces(&[rooms], groups[0])[0].purged.is_some()).await;
+    assert!(matches!(rooms.backups.read(&caller, 1, groups[0], 0).await, Err(BackupError::NeedsSpace)));
+    rooms.backups.read(&caller, 1, groups[1], 0).await.unwrap();
+    rooms.backups.end(1);
     node.stop().await;
 }
 

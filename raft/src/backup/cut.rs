@@ -134,6 +134,15 @@ impl Cut {
         }
     }
 
+    /// The size of the entries that the replica would purge without this cut.
+    pub fn pinned_bytes(&self) -> u64 {
+        let target = self.group.published().with_checkpoints(|log, checkpoints| {
+            let newest = checkpoints.marks().rfind(|mark| log.is_covered_by(mark))?;
+            (Some(newest.index) > checkpoints.base()).then_some(newest.index)
+        });
+        target.flatten().map_or(0, |index| self.group.reader().group_bytes_upto(self.group.id(), index))
+    }
+
     /// Tells the applied entries from those of another history: a partition's digest, which [`Frame::chained_to`]
     /// continues, or a checksum of a state. `None` in a cut of the past. Also `None` while the replica is catching up:
     /// its checkpoint claims to be complete at the end of the cut, so no entry may follow.

@@ -1,6 +1,6 @@
 //! A node's part in a backup: it pauses and cuts all its replicas, resumes them, and serves the cuts.
 //! Invariant: whatever becomes of the caller, a pause ends within `PAUSE_MAX`, and the cuts are dropped after
-//! `IDLE_MAX`.
+//! `IDLE_MAX`. A cut that keeps deleted entries on the disk is dropped well before the disk alarm.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +24,11 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub const KEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Each backup keeps a copy of the metadata and of the consumer groups in memory.
 const BACKUPS_MAX: usize = 4;
+/// How often a node compares the space that a backup pins with its free space.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+/// A backup leaves this many times `storage.disk_free_bytes_min` free. Queues lose their history at 1.5 times that
+/// setting, and the disk alarm begins at 1.25 times.
+const RESERVE_FACTOR: u64 = 2;
 const READ_BYTES: usize = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +46,11 @@ pub enum BackupError {
     Deleted,
     #[error("this node has no replica that contains the requested log entries")]
     NotHeld,
+    #[error(
+        "the node needs the disk space that retention cannot free during a backup: add disk space, or use a faster \
+         destination"
+    )]
+    NeedsSpace,
     #[error(transparent)]
     Access(#[from] access::AccessError),
     #[error(transparent)]
@@ -72,6 +82,8 @@ struct Backup {
     paused: Option<Paused>,
     /// The cut of the controller holds users and keys.
     has_secrets: bool,
+    /// Some cuts were dropped to free disk space.
+    has_yielded: bool,
     expires: Instant,
 }
 
@@ -136,7 +148,7 @@ impl Backups {
 
         paused.controller = cuts.get(&GroupId::CONTROLLER).cloned();
         paused.report.opening = self.cluster.opening(&paused.image, &running);
-        self.begin(id, Backup { cuts, paused: Some(paused), has_secrets, expires })
+        self.begin(id, Backup { cuts, paused: Some(paused), has_secrets, has_yielded: false, expires })
     }
 
     fn begin(&self, id: u64, backup: Backup) -> Result<(), BackupError> {
@@ -202,7 +214,8 @@ impl Backups {
         let cut = Cut::of_past(&replica, &(wanted.first..=wanted.last));
         if cut.is_some() && !self.running.lock().contains_key(&id) {
             let expires = Instant::now() + IDLE_MAX;
-            self.begin(id, Backup { cuts: BTreeMap::new(), paused: None, has_secrets: false, expires })?;
+            let cuts = BTreeMap::new();
+            self.begin(id, Backup { cuts, paused: None, has_secrets: false, has_yielded: false, expires })?;
         }
 
         let mut running = self.running.lock();
@@ -218,13 +231,15 @@ impl Backups {
     /// Some frames of a group's cut, from index `from` on. Every call keeps the backup for another `IDLE_MAX`.
     ///
     /// # Errors
-    /// `Unknown`, `Deleted`, `Unreadable`, or `Access`: the id of a backup is no secret.
+    /// `Unknown`, `Deleted`, `NeedsSpace`, `Unreadable`, or `Access`: the id of a backup is no secret.
     pub async fn read(&self, caller: &Caller, id: u64, group: GroupId, from: u64) -> Result<Vec<u8>, BackupError> {
-        let cut = self.running.lock().get_mut(&id).filter(|backup| backup.paused.is_none()).and_then(|backup| {
+        let (cut, has_secrets) = {
+            let mut running = self.running.lock();
+            let backup = running.get_mut(&id).filter(|backup| backup.paused.is_none()).ok_or(BackupError::Unknown)?;
             backup.expires = Instant::now() + IDLE_MAX;
-            Some((backup.cuts.get(&group)?.clone(), backup.has_secrets))
-        });
-        let (cut, has_secrets) = cut.ok_or(BackupError::Unknown)?;
+            let missing = if backup.has_yielded { BackupError::NeedsSpace } else { BackupError::Unknown };
+            (backup.cuts.get(&group).ok_or(missing)?.clone(), backup.has_secrets)
+        };
         if has_secrets {
             self.cluster.access().require(caller, RequiredAccess::SEE_SECURITY).await?;
         }
@@ -262,7 +277,31 @@ impl Backups {
                 tracing::warn!(id, "canceled an abandoned backup after a timeout");
                 return self.end(id);
             }
-            sleep_until(expires).await;
+            sleep_until(expires.min(Instant::now() + SPACE_INTERVAL)).await;
+            self.yield_space(id);
         }
+    }
+
+    /// Drops the cuts that pin deleted entries, once those take half of the space that would be free above the reserve.
+    /// The other half takes the clients' writes until the engine has reclaimed the entries.
+    fn yield_space(&self, id: u64) {
+        let Some(mut cuts) = self.running.lock().get(&id).map(|backup| backup.cuts.clone()) else { return };
+        cuts.retain(|_, cut| cut.pinned_bytes() > 0);
+        if cuts.is_empty() {
+            return;
+        }
+        let pinned_bytes: u64 = cuts.values().map(|cut| cut.pinned_bytes()).sum();
+        let Ok(free_bytes) = self.cluster.reader.disk_free() else { return };
+        let reserve = self.cluster.config().storage.disk_free_bytes_min.saturating_mul(RESERVE_FACTOR);
+        if pinned_bytes <= free_bytes.saturating_sub(reserve) {
+            return;
+        }
+
+        tracing::warn!(id, pinned_bytes, free_bytes, "released logs that a slow backup had pinned, to free disk space");
+        if let Some(backup) = self.running.lock().get_mut(&id) {
+            backup.has_yielded = true;
+            backup.cuts.retain(|group, _| !cuts.contains_key(group));
+        }
+        cuts.into_values().for_each(Cut::release);
     }
 }
