@@ -6,9 +6,11 @@ mod frame;
 mod progress;
 mod replay;
 mod restore;
+mod trim;
 
 pub use cut::{Cut, LogEnd, Pause};
 pub use frame::Frame;
 pub use progress::Progress;
 pub use replay::{AppliedCopy, Replay};
 pub use restore::Restore;
+pub use trim::without_deleted;

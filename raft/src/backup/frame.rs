@@ -14,7 +14,7 @@ use storage::codec;
 use crate::snapshot::{checkpoint, image_codec, shard_codec};
 use crate::types::invalid;
 
-pub(super) const HEAD_BYTES: usize = 25;
+const HEAD_BYTES: usize = 25;
 const ENTRY: u8 = 1;
 const SNAPSHOT: u8 = 2;
 
@@ -36,6 +36,11 @@ impl Frame {
         machine.apply(At { index, term, leader_ts: 0 }, &Payload::blank(0), &mut out);
         let data = checkpoint::encode_snapshot(index, &codec::encode(&machine.checkpoint(0, &mut out)));
         Self { is_snapshot: true, term, index, data }
+    }
+
+    /// The number of bytes that [`Self::write`] adds.
+    pub fn encoded_bytes(&self) -> u64 {
+        (HEAD_BYTES + self.data.len()) as u64
     }
 
     pub fn write(&self, out: &mut Vec<u8>) {

@@ -11,7 +11,7 @@ use model::partition::{Checkpoint, PartitionMachine, ReadPosition, moved_batches
 use model::record::LiveBatch;
 use storage::codec;
 
-use super::frame::{Frame, HEAD_BYTES};
+use super::frame::Frame;
 use crate::machine::Machine;
 use crate::snapshot::checkpoint;
 use crate::types::{invalid, log_id};
@@ -42,6 +42,13 @@ impl AppliedCopy {
         applied.map_err(|_| invalid("entry", format_args!("a newer Flotilla version wrote index {}", frame.index)))?;
         Ok(Some(header.tag))
     }
+
+    pub(super) fn partition(&mut self) -> io::Result<&mut PartitionMachine> {
+        match &mut self.0 {
+            Machine::Partition(machine) => Ok(machine.as_mut()),
+            _ => Err(invalid("backup", "expected partition data")),
+        }
+    }
 }
 
 /// The live batches of one copy.
@@ -66,7 +73,7 @@ impl<R: BufRead + Seek> Replay<R> {
         let mut position = 0;
         while let Some(frame) = Frame::read(&mut input)? {
             let begin = position;
-            position += (HEAD_BYTES + frame.data.len()) as u64;
+            position += frame.encoded_bytes();
             let index = frame.index;
             if applied.apply(frame)? == Some(Tag::Relocate) {
                 relocations.insert(index, begin);
@@ -142,7 +149,7 @@ impl<R: BufRead + Seek> Replay<R> {
     }
 }
 
-fn payload_of(frame: &Frame) -> io::Result<Payload> {
+pub(super) fn payload_of(frame: &Frame) -> io::Result<Payload> {
     Payload::from_bytes(frame.data.clone()).map_err(|error| invalid("entry", error))
 }
 

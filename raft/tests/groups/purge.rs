@@ -10,7 +10,7 @@ use model::level::Level;
 use model::machine::AppendReply;
 use model::retention::{Rules, Segment};
 use model::stream::{Batch, Command};
-use raft::backup::{Cut, Frame, Restore};
+use raft::backup::{Cut, Frame, Restore, without_deleted};
 use raft::{Error, Group, Kind};
 use storage::RowKind;
 use storage::engine::sim::SimDisk;
@@ -318,8 +318,29 @@ async fn the_copy_of_a_replica_that_was_catching_up_begins_with_its_checkpoint()
     assert!(restored.partition(|log| log.place(space.log_start)).flatten().is_some());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_restore_writes_no_deleted_entry() {
+    for start in [1, 90, 100] {
+        let (cluster, leader) = cluster().await;
+        let group = cluster.group(leader);
+        // Like the archive, this cut keeps every entry.
+        let (_pin, _) = Cut::take(&group).await;
+        fill(&group, 0..100).await;
+        cut(&group, start).await;
+        let (backup, _) = Cut::take(&group).await;
+        let bytes = backup.read(0, usize::MAX).await.unwrap();
+
+        let (_other, restored) = restored(&bytes, u64::MAX).await;
+        let space = restored.space().unwrap();
+        let entries_kept = if start == 100 { 0 } else { 101 - start as u64 };
+        assert_eq!((space.log_start, space.purged), (start, Some(backup.indexes().end() - entries_kept)));
+        fill(&restored, 100..101).await;
+        assert!(restored.partition(|log| log.place(start)).flatten().is_some());
+    }
+}
+
 /// A new cluster of one node, and its leading replica, from the frames in `bytes` up to index `last`.
-async fn restored(mut bytes: &[u8], last: u64) -> (Cluster, Group) {
+async fn restored(bytes: &[u8], last: u64) -> (Cluster, Group) {
     let mut other = Cluster::new(0, 0, Kind::Partition).await;
     other.disks.insert(7, SimDisk::new(7));
     let (writer, reader) = storage::open(other.disks[&7].open(), storage::Options::default()).unwrap();
@@ -332,8 +353,12 @@ async fn restored(mut bytes: &[u8], last: u64) -> (Cluster, Group) {
         lifts_deadlines: false,
         compression: None,
     };
-    let frames = std::iter::from_fn(|| Frame::read(&mut bytes).unwrap());
-    restore.write(&writer, &reader, &mut frames.take_while(|frame| frame.index <= last).map(Ok)).await.unwrap();
+    let open = || {
+        let mut rest = bytes;
+        let frames = std::iter::from_fn(move || Frame::read(&mut rest).unwrap());
+        Ok(frames.take_while(move |frame| frame.index <= last).map(Ok))
+    };
+    restore.write(&writer, &reader, &mut without_deleted(open).unwrap()).await.unwrap();
     other.crash(7, 0).await;
     let restored = other.restart(7).await;
     other.leader().await;

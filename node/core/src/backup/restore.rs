@@ -3,6 +3,7 @@
 //! other.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Buf;
@@ -12,7 +13,7 @@ use model::controller::{ControllerMachine, Image, STORAGE_VERSION};
 use model::level::Level;
 use model::{GroupId, NodeId, ReplicaId, StoreId};
 use raft::Kind;
-use raft::backup::{Frame, Restore};
+use raft::backup::{Frame, Restore, without_deleted};
 use sha2::{Digest, Sha256};
 use storage::Engine;
 
@@ -110,10 +111,14 @@ impl NewCluster {
         Ok(aborted)
     }
 
-    /// The size of the partitions that go to `node`.
+    /// The bytes that [`Self::fill`] reads for `node`. It reads a partition twice.
     pub fn bytes_of(&self, node: NodeId) -> u64 {
-        let parts = self.image.groups_of_node(node).filter_map(|(_, _, placed)| self.manifest.parts.get(&placed.group));
-        parts.map(|part| part.bytes).sum()
+        let mut bytes = 0;
+        for (topic, _, placed) in self.image.groups_of_node(node) {
+            let passes = if topic.is_internal() { 1 } else { 2 };
+            bytes += self.manifest.parts.get(&placed.group).map_or(0, |part| passes * part.bytes);
+        }
+        bytes
     }
 
     /// Fills the empty store of one of the planned nodes. `progress` gets the bytes of each step.
@@ -149,9 +154,13 @@ impl NewCluster {
             };
             let path = self.folder.path_of(placed.group);
             if self.manifest.parts.contains_key(&placed.group) {
-                let frames = self.folder.frames(placed.group).map_err(Error::at(&path))?;
-                let mut frames =
-                    frames.inspect(|frame| progress(frame.as_ref().map_or(0, |frame| frame.data.len() as u64)));
+                let count = |frame: &io::Result<Frame>| progress(frame.as_ref().map_or(0, Frame::encoded_bytes));
+                let open = || self.folder.frames(placed.group).map(|frames| frames.inspect(count));
+                let mut frames: Box<dyn Iterator<Item = io::Result<Frame>> + '_> = if topic.is_internal() {
+                    Box::new(open().map_err(Error::at(&path))?)
+                } else {
+                    Box::new(without_deleted(open).map_err(Error::at(&path))?)
+                };
                 restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
             } else if self.manifest.left_out.contains_key(&placed.group) && !topic.is_internal() {
                 let mut frames = std::iter::once(Ok(self.empty_log()));
