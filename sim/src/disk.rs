@@ -31,9 +31,10 @@ pub struct Disks {
 }
 
 /// Replicas may store the same entry in different forms, so the checkers compare uncompressed bytes.
+/// An entry with a flipped bit is returned as it is stored, and so differs from the committed entry.
 fn decompressed(entry: (u64, Bytes)) -> (u64, Bytes) {
     let (term, stored) = entry;
-    (term, storage::compression::decompress(stored).expect("a node has stored a valid compressed entry"))
+    (term, storage::compression::decompress(stored.clone()).unwrap_or(stored))
 }
 
 impl Disks {
