@@ -142,6 +142,8 @@ bugs! {
     LastGenerationPruned = "a generation is pruned by its age alone, though no whole one follows it (the archive is left without a point)",
     GapJoined = "a cut that begins after the archive's end is joined to the earlier pieces (the purged entries are in no point)",
     PointBuildsOnUnapplied = "a point builds on entries that a partial point holds beyond the applied ones (a later leader has overruled them)",
+    ArchiveNotScrubbed = "stored packs are never read again (one flipped bit makes all later points of a generation unrestorable)",
+    GenerationSwitchedEarly = "the archiver switches to a new generation before it has caught up (no point is stored until it has)",
     MeterPerConnection = "each connection has a meter of its own (a client multiplies its quota by connecting again)",
     IsolationIgnored = "a node that has lost all its peers keeps its clients (they wait although a healthy majority exists)",
     BlockedPortIgnored = "a node whose peer port is blocked keeps leading (the other nodes cannot forward their clients' requests)",

@@ -23,14 +23,16 @@ use crate::archivist::restore_copies;
 use crate::checker::archive_verifies::{ListedPoint, PointsVerify};
 use crate::checker::backup_restores::BackupRestores;
 use crate::checker::committed_stays::CommittedStays;
-use crate::checker::{archive_holds, archive_remains};
+use crate::checker::{archive_fresh, archive_holds, archive_remains, archive_repaired};
 use crate::cluster::{State, View};
 use crate::disk::Disks;
+use crate::draw::Workload;
 use crate::entropy::mix;
+use crate::fault::StoreFault;
 use crate::history::History;
 use crate::history::transactions::Reader;
 use crate::objects::{Change, SimObjects};
-use crate::plan::{BEGIN_MS, GRACE, heal_time};
+use crate::plan::{BEGIN_MS, GRACE, heal_time, workload_end};
 use crate::schedule::Schedule;
 
 /// Below what `archive on` takes, since a run is short.
@@ -45,6 +47,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// From healing to a whole point: the time of grace, a call in vain, and a round that waits for a doubtful node.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// From healing to a whole point that depends on no corrupted object. It adds a scrub and a full backup.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The share of the points that are restored unasked. Restoring costs more than all else here.
 const RESTORED_SHARE: f64 = 0.15;
 
@@ -77,6 +81,11 @@ pub struct ArchiveOperator {
     verified: PointsVerify,
     /// The point that was stored last.
     newest: Option<ListedPoint>,
+    /// Whether L20 applies: clients keep writing, and slow uploads are the only fault.
+    expects_fresh_points: bool,
+    is_corrupted: bool,
+    /// Why the last point that was requested after healing cannot be restored.
+    unrepaired: Option<String>,
 }
 
 /// The world after a tick.
@@ -98,6 +107,11 @@ impl ArchiveOperator {
             openings: BTreeMap::new(),
             verified: PointsVerify::default(),
             newest: None,
+            expects_fresh_points: schedule.setup.store_fault == Some(StoreFault::SlowUploads)
+                && schedule.acts.is_empty()
+                && schedule.has(Workload::Log),
+            is_corrupted: false,
+            unrepaired: None,
         }
     }
 
@@ -113,12 +127,23 @@ impl ArchiveOperator {
         while let Some(change) = self.objects.change_next() {
             self.check(&change, scene, history);
         }
+        if let Some(name) = self.objects.corrupt() {
+            self.is_corrupted = true;
+            history.count("store corrupted an object");
+            history.tell(scene.at, format!("a bit of {name} flips"));
+        }
+        self.check_age(scene.at, history);
 
+        let deadline = heal_time() + if self.unrepaired.is_some() { REPAIR_TIMEOUT } else { RECOVERY_TIMEOUT };
         self.step = match std::mem::replace(&mut self.step, Step::Done) {
             Step::Done => Step::Done,
-            _ if scene.at >= heal_time() + RECOVERY_TIMEOUT => {
+            _ if scene.at >= deadline => {
+                let words = match &self.unrepaired {
+                    Some(damage) => format!("L19 ArchiveRepaired: {damage}"),
+                    None => "L15 ArchiveRecovers: no whole point comes after healing".to_owned(),
+                };
                 if !self.has_damage {
-                    history.violate(scene.at, "L15 ArchiveRecovers: no whole point comes after healing".to_owned());
+                    history.violate(scene.at, words);
                 }
                 Step::Done
             }
@@ -132,9 +157,20 @@ impl ArchiveOperator {
         };
     }
 
+    fn check_age(&mut self, at: Duration, history: &mut History) {
+        if self.expects_fresh_points
+            && at < workload_end()
+            && let Some(words) =
+                archive_fresh::check(at, Duration::from_millis(EVERY_MS), self.verified.points.values())
+        {
+            history.violate(at, format!("L20 PointsFresh: {words}"));
+            self.expects_fresh_points = false;
+        }
+    }
+
     fn check(&mut self, change: &Change, scene: &Scene<'_>, history: &mut History) {
         let was_listed = self.verified.points.contains_key(&change.name);
-        self.verified.look(scene.at, change, &self.objects.archive(), history);
+        self.verified.look(scene.at, change, &self.objects, history);
         match self.verified.points.get(&change.name).copied() {
             Some(point) if !was_listed => self.take_point(&change.name, point, scene, history),
             None if was_listed => {
@@ -182,8 +218,16 @@ impl ArchiveOperator {
 
     fn take_answer(&mut self, point: Option<StoredPoint>, due: &Due, scene: &Scene<'_>, history: &mut History) -> Step {
         if let Some(point) = point {
+            let is_recovered = due.at >= heal_time() + GRACE && !point.is_partial;
+            if is_recovered && self.is_corrupted {
+                self.unrepaired = archive_repaired::damage(&self.objects.archive_with_corruption(), &point.name);
+                if self.unrepaired.is_some() {
+                    return Step::Waiting { until: scene.at + Duration::from_millis(EVERY_MS) };
+                }
+            }
+
             self.restore(&point.name, due.at, &due.expected, scene, history);
-            if due.at >= heal_time() + GRACE && !point.is_partial {
+            if is_recovered {
                 return Step::Done;
             }
         }

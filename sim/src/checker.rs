@@ -3,8 +3,11 @@
 
 pub mod acknowledged_stays;
 pub mod allowed_admitted;
+pub mod archive_fresh;
 pub mod archive_holds;
+pub mod archive_one_history;
 pub mod archive_remains;
+pub mod archive_repaired;
 pub mod archive_verifies;
 pub mod backup_covers;
 pub mod backup_restores;

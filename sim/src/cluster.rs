@@ -155,6 +155,7 @@ impl Machine {
     /// Gives the next processes a place for the archive.
     pub fn archive_to(&mut self, objects: &SimObjects) {
         self.archive.to = Some(ArchivePlace::Folder(PathBuf::from("/simulated-archive")));
+        self.archive.scrub_interval = objects.scrub_interval();
         self.seams.engine = objects.beside(self.seams.engine.clone(), self.node);
     }
 

@@ -120,6 +120,18 @@ pub enum LastingFault {
     Backlog,
 }
 
+/// A fault of the archive's object store that outlasts single requests. The seed decides when it begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StoreFault {
+    /// One bit of a stored point or pack flips.
+    Corruption,
+    /// Every request fails for many intervals of the archive.
+    Outage,
+    /// Uploads take as long as those of a large cluster, for the rest of the run. No request fails.
+    SlowUploads,
+}
+
 impl Fault {
     /// The fault that ends this one.
     pub fn ending(&self) -> Option<Fault> {

@@ -15,7 +15,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::draw::{Workload, Workloads, skews_a_clock};
-use crate::fault::Fault;
+use crate::fault::{Fault, StoreFault};
 use crate::plan::{BEGIN_MS, HEAL_MS, JOINER, keeps_a_link_cut, level_before_upgrade};
 use crate::schedule::{Act, Schedule, Setup};
 
@@ -52,6 +52,7 @@ const COORDINATING_SALT: u64 = 0x636f_6f72;
 /// The share of runs with an archive in which its archiver is cut off.
 const ARCHIVING: f64 = 0.4;
 const ARCHIVING_SALT: u64 = 0x6172_6368;
+const STORE_FAULT_SALT: u64 = 0x7374_6f72;
 
 const REKEYING_SALT: u64 = 0x7265_6b65;
 const SKEWING_SALT: u64 = 0x736b_6577;
@@ -142,13 +143,22 @@ pub fn every() -> impl Iterator<Item = &'static Scenario> {
     ])
 }
 
+/// Slow uploads are never drawn, because their checker needs a run without other faults.
+fn store_fault(seed: u64) -> Option<StoreFault> {
+    match SmallRng::seed_from_u64(seed ^ SALT ^ STORE_FAULT_SALT).random_range(0..10) {
+        0..4 => Some(StoreFault::Corruption),
+        4..6 => Some(StoreFault::Outage),
+        _ => None,
+    }
+}
+
 /// The schedule of a seed for a cluster that `nodes` founded.
 pub fn schedule(seed: u64, nodes: u32, workloads: Workloads) -> Schedule {
     let is_closed = workloads.contains(&Workload::Logins);
     let is_skewed = skews_a_clock(seed, &workloads);
     let has_transactions = workloads.contains(&Workload::Transactions);
     let has_archive = workloads.contains(&Workload::Archive);
-    let setup = Setup { workloads, ..Setup::default() };
+    let setup = Setup { workloads, store_fault: store_fault(seed).filter(|_| has_archive), ..Setup::default() };
     let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
     let mut acts = Vec::new();
     if keeps_a_link_cut(seed) {

@@ -1,7 +1,9 @@
 //! The archive's place: a store of objects that all nodes reach, whatever their links do. Amid the faults it refuses
 //! requests, hangs, and loses answers. A write or a deletion that is on its way arrives even if its node has died.
+//! A schedule can add a [`StoreFault`].
 //! Invariant: only the world changes the objects, one at a time, so that the checkers see every state.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,10 +16,12 @@ use node_core::config::{self, ArchiveConfig};
 use node_core::seams::{EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::fault::StoreFault;
 use crate::history::History;
 use crate::plan::{BEGIN_MS, heal_time};
 
@@ -29,11 +33,19 @@ const HANG_MS: Range<u64> = 1_000..8_000;
 /// The chance of each kind of fault. Reads are many, and pruning needs dozens of them in a row.
 const READ_FAULTS: f64 = 0.005;
 const CHANGE_FAULTS: f64 = 0.025;
+/// Healing ends an outage early.
+const OUTAGE_MS: Range<u64> = 8_000..20_000;
+/// With slow uploads, a full backup takes this long. A later point takes half of the time that it covers.
+const FULL_UPLOAD: Duration = Duration::from_secs(10);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Clones are the same store.
 #[derive(Clone)]
 pub struct SimObjects {
+    /// The objects as the nodes read them.
     stored: MemoryStore,
+    /// The same objects without corruption.
+    written: MemoryStore,
     state: Arc<Mutex<State>>,
 }
 
@@ -46,6 +58,11 @@ struct State {
     is_opened: bool,
     /// The faults of the running tick, by the names under which they are counted.
     faults: Vec<&'static str>,
+    store_fault: Option<StoreFault>,
+    /// When the store is down, or when an object is due to be corrupted.
+    fault_period: Range<Duration>,
+    /// For each generation, [`Change::opened`] of the point that was stored last.
+    generations: BTreeMap<String, Duration>,
 }
 
 /// A write or a deletion.
@@ -74,10 +91,34 @@ struct Fate {
 }
 
 impl SimObjects {
-    pub fn new(seed: u64) -> Self {
-        let rng = SmallRng::seed_from_u64(seed ^ SALT);
-        let state = State { now: Duration::ZERO, rng, under_way: Vec::new(), is_opened: false, faults: Vec::new() };
-        Self { stored: MemoryStore::default(), state: Arc::new(Mutex::new(state)) }
+    pub fn new(seed: u64, store_fault: Option<StoreFault>) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed ^ SALT);
+        let heal_ms = heal_time().as_millis() as u64;
+        let period_ms = match store_fault {
+            Some(StoreFault::Corruption) => rng.random_range(BEGIN_MS..=heal_ms)..heal_ms,
+            Some(StoreFault::Outage) => {
+                let start_ms = rng.random_range(BEGIN_MS..=BEGIN_MS.midpoint(heal_ms));
+                start_ms..heal_ms.min(start_ms + rng.random_range(OUTAGE_MS))
+            }
+            Some(StoreFault::SlowUploads) | None => Range::default(),
+        };
+
+        let state = State {
+            now: Duration::ZERO,
+            rng,
+            under_way: Vec::new(),
+            is_opened: false,
+            faults: Vec::new(),
+            store_fault,
+            fault_period: Duration::from_millis(period_ms.start)..Duration::from_millis(period_ms.end),
+            generations: BTreeMap::new(),
+        };
+        Self { stored: MemoryStore::default(), written: MemoryStore::default(), state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// The nodes' `archive.scrub_interval`. The default can be too long to find corruption within a run.
+    pub fn scrub_interval(&self) -> Option<Duration> {
+        (self.state.lock().store_fault == Some(StoreFault::Corruption)).then_some(SCRUB_INTERVAL)
     }
 
     /// The factory through which `node` opens its `disk` and this store.
@@ -87,7 +128,31 @@ impl SimObjects {
 
     /// For the checkers, whose reads meet no fault and take no time.
     pub fn archive(&self) -> Archive {
+        Archive::new(Arc::new(self.written.clone()), None)
+    }
+
+    /// Like [`Self::archive`], but a corrupted object is read as the nodes read it.
+    pub fn archive_with_corruption(&self) -> Archive {
         Archive::new(Arc::new(self.stored.clone()), None)
+    }
+
+    /// Flips one bit in the generation of the newest point, if that is due. Returns the name of the object.
+    pub fn corrupt(&self) -> Option<String> {
+        let mut state = self.state.lock();
+        if !state.is_due(StoreFault::Corruption) {
+            return None;
+        }
+        let (generation, _) = state.generations.iter().max_by_key(|(_, opened)| **opened)?;
+        let objects = at_once(self.stored.list(generation));
+        let object = objects.choose(&mut state.rng).filter(|object| object.bytes > 0)?;
+
+        let mut bytes = at_once(self.stored.get(&object.name, 0..object.bytes)).to_vec();
+        let bit: usize = state.rng.random_range(0..bytes.len() * 8);
+        bytes[bit / 8] ^= 1_u8 << (bit % 8);
+        self.stored.set_time(object.written_ms);
+        at_once(self.stored.put(&object.name, Bytes::from(bytes)));
+        state.fault_period = Range::default();
+        Some(object.name.clone())
     }
 
     /// Ends a tick. Returns [`Change::opened`] for the nodes that have opened the store in it, if any.
@@ -104,20 +169,65 @@ impl SimObjects {
         let next = state.under_way.iter().position(|pending| pending.due <= state.now)?;
         let PendingChange { change, due, done } = state.under_way.remove(next);
 
-        self.stored.set_time(due.as_millis() as i64);
-        let request = match &change.bytes {
-            Some(bytes) => self.stored.put(&change.name, bytes.clone()),
-            None => self.stored.delete(&change.name),
-        };
-        assert!(matches!(request.now_or_never(), Some(Ok(()))), "a store in memory takes every change at once");
+        for store in [&self.stored, &self.written] {
+            store.set_time(due.as_millis() as i64);
+            match &change.bytes {
+                Some(bytes) => at_once(store.put(&change.name, bytes.clone())),
+                None => at_once(store.delete(&change.name)),
+            }
+        }
+        if let Some(generation) = change.writes(".point") {
+            state.generations.insert(generation.to_owned(), change.opened);
+        }
         let _heard_or_not = done.send(());
         Some(change)
     }
 }
 
+impl Change {
+    /// The object's generation, if this change writes an object whose name ends with `suffix`.
+    fn writes(&self, suffix: &str) -> Option<&str> {
+        let (generation, file) = self.name.rsplit_once('/')?;
+        (self.bytes.is_some() && file.ends_with(suffix)).then_some(generation)
+    }
+}
+
 impl State {
+    fn is_due(&self, fault: StoreFault) -> bool {
+        self.store_fault == Some(fault) && self.fault_period.contains(&self.now)
+    }
+
+    /// The extra time that a slow upload takes. The archive's first point is exempt, because a run is short.
+    fn upload_delay(&self, change: &Change) -> Duration {
+        if self.store_fault != Some(StoreFault::SlowUploads) || self.generations.is_empty() {
+            return Duration::ZERO;
+        }
+        let Some(generation) = change.writes(".pack").or(change.writes(".point")) else { return Duration::ZERO };
+        let upload = match self.generations.get(generation) {
+            Some(parent) => (change.opened.saturating_sub(*parent) / 2).min(FULL_UPLOAD),
+            None => FULL_UPLOAD,
+        };
+        // The pack and the point each take half, so that neither request times out.
+        upload / 2
+    }
+
+    /// The archiver repeats a request after a temporary error, and gives up its work after a permanent error.
+    /// Runs with a [`StoreFault`] cover the first case, and the other runs cover the second.
+    fn failure(&self) -> ObjectError {
+        let words = "the simulated store fails".to_owned();
+        if self.store_fault.is_some() { ObjectError::Unavailable(words) } else { ObjectError::Failed(words) }
+    }
+
     fn draw(&mut self, chance: f64) -> Fate {
         let latency = Duration::from_millis(self.rng.random_range(LATENCY_MS));
+        if self.is_due(StoreFault::Outage) {
+            self.faults.push("store was down");
+            return Fate { delay: latency, is_refused: true, loses_answer: false };
+        }
+        if self.store_fault == Some(StoreFault::SlowUploads) {
+            return Fate { delay: latency, is_refused: false, loses_answer: false };
+        }
+
         let mut delay = latency;
         if self.meets("store hung", chance) {
             let hang = Duration::from_millis(self.rng.random_range(HANG_MS));
@@ -167,7 +277,7 @@ impl OpenStore {
     async fn await_read(&self) -> Result<(), ObjectError> {
         let fate = self.objects.state.lock().draw(READ_FAULTS);
         sleep(fate.delay).await;
-        if fate.is_refused || fate.loses_answer { Err(failure()) } else { Ok(()) }
+        if fate.is_refused || fate.loses_answer { Err(self.objects.state.lock().failure()) } else { Ok(()) }
     }
 
     /// The error of a lost answer may come long before the change.
@@ -178,15 +288,15 @@ impl OpenStore {
             let listed = *self.listed.lock();
             let change = Change { name: name.to_owned(), bytes, node: self.node, opened: self.opened, listed };
             let mut state = self.objects.state.lock();
-            let due = state.now + fate.delay;
+            let due = state.now + fate.delay + state.upload_delay(&change);
             state.under_way.push(PendingChange { change, due, done });
         }
 
         if fate.is_refused || fate.loses_answer {
             sleep(fate.delay.min(Duration::from_millis(LATENCY_MS.end))).await;
-            return Err(failure());
+            return Err(self.objects.state.lock().failure());
         }
-        answer.await.map_err(|_| failure())
+        answer.await.map_err(|_| self.objects.state.lock().failure())
     }
 }
 
@@ -215,8 +325,8 @@ impl ObjectStore for OpenStore {
     }
 }
 
-fn failure() -> ObjectError {
-    ObjectError::Failed("the simulated store fails".to_owned())
+fn at_once<T>(request: ObjectFuture<'_, T>) -> T {
+    request.now_or_never().and_then(Result::ok).expect("a store in memory serves every request at once")
 }
 
 /// Runs a read of [`SimObjects::archive`] to its end.

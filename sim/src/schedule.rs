@@ -10,7 +10,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use crate::draw::{self, Workload, Workloads};
-use crate::fault::{Fault, LastingFault};
+use crate::fault::{Fault, LastingFault, StoreFault};
 use crate::plan::{BEGIN_MS, HEAL_MS};
 
 /// The assumed duration of a fault without an explicit end.
@@ -51,6 +51,9 @@ pub struct Setup {
     /// Runs this fault with its own clients, instead of the workloads and acts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasting: Option<LastingFault>,
+    /// Applies only to a run with the workload `archive`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store_fault: Option<StoreFault>,
 }
 
 /// The setup and all acts of a run.
@@ -206,6 +209,7 @@ mod tests {
             Schedule::new(vec![act(5, Some(9), slow), act(7, None, Fault::ClockJump { node: 1, by_ms: -3 })]);
         schedule.setup.workloads = [Workload::Nats, Workload::Logins].into();
         schedule.setup.heal_ms = Some(BEGIN_MS);
+        schedule.setup.store_fault = Some(StoreFault::Outage);
         let path = std::env::temp_dir().join(format!("flotilla-schedule-{}.jsonl", std::process::id()));
         schedule.write(&path).unwrap();
         let read = Schedule::read(&path, 1);

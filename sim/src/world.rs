@@ -117,7 +117,7 @@ impl World {
         // A new cluster takes the highest storage level that its nodes announce, so the nodes of the previous release
         // announce the level at which the upgrade must start. Operators request no level between that and the newest.
         let previous = Formats { storage: level_before_upgrade(seed).number(), ..Formats::PREVIOUS };
-        let objects = schedule.has(Workload::Archive).then(|| SimObjects::new(seed));
+        let objects = schedule.has(Workload::Archive).then(|| SimObjects::new(seed, schedule.setup.store_fault));
         let mut world = Self {
             sim,
             machines,

@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use node_core::archive::Archive;
-
+use super::archive_one_history;
 use crate::history::History;
-use crate::objects::{Change, finish};
+use crate::objects::{Change, SimObjects, finish};
 
 #[derive(Clone, Copy, Debug)]
 pub struct ListedPoint {
@@ -30,7 +29,7 @@ pub struct PointsVerify {
 
 impl PointsVerify {
     /// Looks at the archive after each change.
-    pub fn look(&mut self, at: Duration, change: &Change, archive: &Archive, history: &mut History) {
+    pub fn look(&mut self, at: Duration, change: &Change, objects: &SimObjects, history: &mut History) {
         let Some((generation, _)) = change.name.rsplit_once('/') else { return };
         let is_deletion = change.bytes.is_none();
         if is_deletion && self.points.remove(&change.name).is_some() {
@@ -38,7 +37,17 @@ impl PointsVerify {
             *listed = change.listed.min(*listed);
         }
 
-        let Ok(listing) = finish(archive.find(None)) else { return };
+        // Both reads share a runtime, because each new runtime changes the random numbers of nodes that start later.
+        let archive = objects.archive();
+        let listed = finish(async {
+            if change.name.ends_with(".point")
+                && let Some(words) = archive_one_history::check(&objects.archive_with_corruption()).await
+            {
+                history.violate(at, format!("S28 OneHistory: {words}"));
+            }
+            archive.find(None).await
+        });
+        let Ok(listing) = listed else { return };
         for point in listing.points().filter(|point| point.generation.to_string() == generation) {
             let name = point.to_string();
             let checked = match self.points.get(&name) {

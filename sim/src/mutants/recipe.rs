@@ -7,7 +7,7 @@ use super::kept::KeptRun;
 use crate::archiving;
 use crate::draw::Workload::{self, *};
 use crate::draw::Workloads;
-use crate::fault::LastingFault;
+use crate::fault::{LastingFault, StoreFault};
 use crate::nemesis;
 use crate::nemesis::focus::{self, Lane};
 use crate::plan::NODES;
@@ -70,6 +70,10 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
         focus::late_answers(seed, workloads)
     } else if bug == Bug::PointBuildsOnUnapplied {
         focus::overruled_archiver(seed, workloads)
+    } else if bug == Bug::ArchiveNotScrubbed {
+        focus::faulty_store(workloads, StoreFault::Corruption)
+    } else if bug == Bug::GenerationSwitchedEarly {
+        focus::faulty_store(workloads, StoreFault::SlowUploads)
     } else if bug == Bug::LateBatchOpens && attempts.is_multiple_of(2) {
         focus::lossy_links(workloads)
     } else if (attempts + 1).is_multiple_of(USUAL_EVERY) || (lanes.is_empty() && attempts >= USUAL_EVERY) {
@@ -111,8 +115,8 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         // Records wait longest behind their keys.
         Bug::HeldAbortedDropped => shares::is_ordered(seed) && !shares::reads_committed(seed),
         Bug::AnybodyAcknowledges | Bug::DismissAccepts | Bug::RecallCounts => !shares::is_ordered(seed),
-        Bug::LastGenerationPruned => archiving::prunes(seed),
-        Bug::GapJoined | Bug::PointBuildsOnUnapplied => !archiving::prunes(seed),
+        Bug::LastGenerationPruned | Bug::GenerationSwitchedEarly => archiving::prunes(seed),
+        Bug::GapJoined | Bug::PointBuildsOnUnapplied | Bug::ArchiveNotScrubbed => !archiving::prunes(seed),
         _ => true,
     }
 }
@@ -168,6 +172,7 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         MeterPerConnection => Recipe::new(&[Quotas], &[]),
         ForkUnnoticed => Recipe::new(&[], &[]),
         PointBeforePack | LastGenerationPruned | PointBuildsOnUnapplied => Recipe::new(&[Log, Archive], &[]),
+        ArchiveNotScrubbed | GenerationSwitchedEarly => Recipe::new(&[Log, Archive], &[]),
         GapJoined => Recipe::new(&[Log, Table, Archive], &[SPLIT_ARCHIVERS]),
         _ => return None,
     };

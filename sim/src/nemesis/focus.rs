@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use super::scenarios::ALL;
 use super::{SALT, every, play};
 use crate::draw::Workloads;
-use crate::fault::Fault;
+use crate::fault::{Fault, StoreFault};
 use crate::plan::{BEGIN_MS, HEAL_MS, NODES};
 use crate::schedule::{Act, Schedule, Setup};
 
@@ -84,6 +84,11 @@ pub fn lossy_links(workloads: Workloads) -> Schedule {
         }
     }
     Schedule { setup: Setup { workloads, ..Setup::default() }, ..Schedule::new(acts) }
+}
+
+/// A schedule in which only the archive's object store has a fault.
+pub fn faulty_store(workloads: Workloads, fault: StoreFault) -> Schedule {
+    Schedule { setup: Setup { workloads, store_fault: Some(fault), ..Setup::default() }, acts: Vec::new() }
 }
 
 fn play_lane(lane: Lane, until_ms: u64, rng: &mut SmallRng) -> Vec<Act> {
