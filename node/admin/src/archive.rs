@@ -1,4 +1,4 @@
-//! The archive: its state, its switch, and a point on request.
+//! The archive: its state, its switch, and a point or a full backup on request.
 
 use std::time::Duration;
 
@@ -75,6 +75,21 @@ pub async fn off(
 ) -> Result<Json<ArchiveStatus>, Problem> {
     rooms.archiver.off(&caller).await?;
     Ok(Json(rooms.archiver.status().await))
+}
+
+/// Requests a full backup that starts a new generation of the archive, and returns without waiting for it
+#[utoipa::path(post, path = "/v1/archive/generations", tag = "backups", operation_id = "request_archive_generation",
+    request_body = Object,
+    responses((status = 200, body = RoundTicket,
+        description = "The backup is complete when this round has ended and `full_backup` in the status is null"),
+        (status = "default", description = "The archive is disabled, or no node can upload it", body = Problem,
+            content_type = "application/problem+json")))]
+pub async fn renew(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    _: InBody<IgnoredAny>,
+) -> Result<Json<RoundTicket>, Problem> {
+    Ok(Json(rooms.archiver.renew(&caller).await?))
 }
 
 /// Requests a recovery point that contains all writes acknowledged so far, and returns without waiting for it

@@ -152,6 +152,7 @@ fn sending_messages() -> Group {
 fn operating() -> Group {
     Group::new()
         .routes(routes!(archive::now))
+        .routes(routes!(archive::renew))
         .routes(routes!(quotas::set))
         .routes(routes!(quotas::remove))
         .routes(routes!(configs::change))

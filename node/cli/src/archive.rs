@@ -1,5 +1,6 @@
 //! `flotilla archive ...`: `on`, `off`, `status` and `now` ask a cluster; `ls`, `verify` and `fetch` read a place.
 
+mod histories;
 mod ls;
 mod place;
 mod point;
@@ -57,6 +58,8 @@ pub enum Verb {
         /// List all recovery points. JSON output always includes all of them
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        history: histories::HistoryChoice,
     },
     /// Download a recovery point as a backup for `flotilla restore`. Works without a running cluster
     #[command(after_help = "Examples:
@@ -65,7 +68,7 @@ pub enum Verb {
     Fetch {
         #[command(flatten)]
         place: Place,
-        /// Directory to write the backup to. It must be new or empty
+        /// Directory to write the backup to. It must be new or empty, or contain an interrupted fetch to continue
         #[arg(value_name = "DIRECTORY")]
         folder: PathBuf,
         #[command(flatten)]
@@ -73,6 +76,9 @@ pub enum Verb {
         /// Download only the data that `flotilla restore --topic NAME` needs
         #[arg(long, value_name = "NAME")]
         topic: Option<String>,
+        /// Virtual host of the stream, needed if several virtual hosts use its name
+        #[arg(long, requires = "topic")]
+        vhost: Option<String>,
     },
     /// Read and verify a recovery point and all the data that it depends on. Works without a running cluster
     #[command(after_help = "Examples:
@@ -86,8 +92,12 @@ pub enum Verb {
     },
     /// Request a recovery point, and wait until the archive contains all acknowledged writes. Exit with code 3 if the
     /// recovery point is incomplete
-    #[command(after_help = "Examples:\n  flotilla archive now")]
-    Now,
+    #[command(after_help = "Examples:\n  flotilla archive now\n  flotilla archive now --full")]
+    Now {
+        /// Take a new full backup, which starts a generation that depends on no earlier object
+        #[arg(long)]
+        full: bool,
+    },
     /// Disable continuous backup. Existing recovery points are kept and do not expire
     #[command(after_help = "Examples:\n  flotilla archive off")]
     Off,
@@ -95,7 +105,7 @@ pub enum Verb {
 
 impl Verb {
     pub fn asks_cluster(&self) -> bool {
-        matches!(self, Self::On { .. } | Self::Off | Self::Status | Self::Now)
+        matches!(self, Self::On { .. } | Self::Off | Self::Status | Self::Now { .. })
     }
 
     /// clap hands the noun's `FLOTILLA_CA` to a verb's own `--ca`, but the cluster's CA does not vouch for a store.
@@ -110,12 +120,12 @@ impl Verb {
 
 pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
     let status: ArchiveStatus = match verb {
-        Verb::Ls { place, at, all } => return ls::run(&place, at, all, format).await,
+        Verb::Ls { place, at, all, history } => return ls::run(&place, &history, at, all, format).await,
         Verb::Verify { place, choice } => return point::verify(&place, &choice, format).await,
-        Verb::Fetch { place, folder, choice, topic } => {
-            return point::fetch(&place, &choice, &folder, topic.as_deref(), format).await;
+        Verb::Fetch { place, folder, choice, topic, vhost } => {
+            return point::fetch(&place, &choice, &folder, topic.as_deref(), vhost.as_deref(), format).await;
         }
-        Verb::Now => return now(address, format).await,
+        Verb::Now { full } => return now(address, format, full).await,
         Verb::Status => known(http::get(address, ROUTE).await?)?.json()?,
         Verb::Off => known(http::delete(address, ROUTE, &json!({})).await?)?.json()?,
         Verb::On { every, keep } => {
@@ -139,7 +149,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
 fn known(response: Response) -> anyhow::Result<Response> {
     ensure!(
         response.status != 404,
-        "this node's version does not support the archive: upgrade the node, or use `flotilla backup`"
+        "this node's version does not support this archive command: upgrade the node, or use `flotilla backup`"
     );
     Ok(response)
 }
@@ -152,8 +162,8 @@ fn show(format: Format, status: &ArchiveStatus) -> anyhow::Result<()> {
     })
 }
 
-async fn now(address: &str, format: Format) -> anyhow::Result<ExitCode> {
-    let status = await_round(address).await?;
+async fn now(address: &str, format: Format, full: bool) -> anyhow::Result<ExitCode> {
+    let status = await_round(address, full).await?;
     if let Some(error) = &status.error {
         bail!(
             "no recovery point was stored: {error}\nthe archiver keeps retrying; check its progress with \
@@ -173,8 +183,10 @@ async fn now(address: &str, format: Format) -> anyhow::Result<ExitCode> {
 }
 
 /// Asks for a round, again if the archiver changes meanwhile, and returns the status after that round.
-async fn await_round(address: &str) -> anyhow::Result<ArchiveStatus> {
-    let ask = async || known(http::post(address, &format!("{ROUTE}/points"), &json!({})).await?)?.json::<RoundTicket>();
+/// Also waits for a requested full backup, and for a repair, without which the new recovery point cannot be restored.
+async fn await_round(address: &str, full: bool) -> anyhow::Result<ArchiveStatus> {
+    let route = format!("{ROUTE}/{}", if full { "generations" } else { "points" });
+    let ask = async || known(http::post(address, &route, &json!({})).await?)?.json::<RoundTicket>();
     let mut ticket = ask().await?;
     let bar = terminal::spinner("archiving")?;
     loop {
@@ -184,10 +196,15 @@ async fn await_round(address: &str) -> anyhow::Result<ArchiveStatus> {
             "cannot read the archive status, but the recovery point may still be stored; run this command again \
              with all nodes in --admin",
         )?;
+        let awaited = status.full_backup.as_ref().filter(|backup| full || backup.is_repair);
+        if let Some(error) = awaited.and_then(|backup| backup.error.as_ref()) {
+            bail!("the new full backup failed: {error}\nrun `flotilla archive now --full` to try again immediately");
+        }
+        let is_finished = awaited.is_none() || status.error.is_some();
         match status.state_of(ticket) {
-            RoundState::Ended => return Ok(status),
+            RoundState::Ended if is_finished => return Ok(status),
             RoundState::Lost => ticket = ask().await?,
-            RoundState::Pending => {
+            RoundState::Pending | RoundState::Ended => {
                 if let Some(copy) = status.copying {
                     terminal::show_bytes(&bar, copy.bytes, copy.total_bytes);
                 }

@@ -18,13 +18,18 @@
 //! # Generations
 //! A *generation* is a full copy and the points that build on it. Verification, the next full copy and pruning run
 //! concurrently with the rounds (`upkeep`). A generation is deleted only after a later one has been read back
-//! (`prune`).
+//! (`prune`). Every object is read regularly (`scrub`). A generation that is old, large, damaged or encrypted with a
+//! replaced key keeps gaining points until its successor has caught up (`renewal`).
 
 mod ages;
 mod archiver;
 mod copying;
+mod damage;
 mod paced;
+mod renewal;
+mod retrying;
 mod rounds;
+mod scrub;
 mod session;
 mod status;
 mod upkeep;
@@ -32,6 +37,8 @@ mod upkeep;
 mod chain;
 mod error;
 mod fetch;
+mod histories;
+mod in_flight;
 mod key;
 mod listing;
 mod names;
@@ -45,13 +52,16 @@ mod writer;
 
 pub use chain::Chain;
 pub use error::{ChoiceError, FormatError, KeyError};
+pub use fetch::FetchOptions;
+pub use histories::{Branch, Comparison, Conflict};
 pub use key::ArchiveKey;
 pub use listing::{Generation, Listing};
 pub use names::{GenerationName, PointName};
 pub use pieces::OnFrames;
 pub use place::{Archive, OnProgress, Progress, Step};
+pub use retrying::RetryingStore;
 pub use writer::PointWriter;
 
-pub use crate::rpc::archive::{CopyProgress, RoundCount, StoredPoint};
+pub use crate::rpc::archive::{CopyProgress, FullBackup, RoundCount, StoredPoint};
 pub use archiver::{Archiver, ArchiverError};
 pub use status::{ArchiveStatus, RoundState, RoundTicket};

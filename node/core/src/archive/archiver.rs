@@ -1,4 +1,4 @@
-//! The entries of the archive, which work from any node: `on`, `off`, `now` and `status`.
+//! The entries of the archive, which work from any node: `on`, `off`, `now`, `renew` and `status`.
 //! Owns what this node reports of its part. While the archive is off, only `on` asks another node anything.
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::damage::KnownDamage;
+use super::histories::Conflict;
+use super::names::GenerationName;
 use super::status::{self, ArchiveStatus, Reports, RoundTicket};
 use crate::access::{AccessError, AccessKind, Caller, Permit, RequiredAccess};
 use crate::backup::Backups;
@@ -20,8 +23,8 @@ use crate::cluster::{Cluster, NotSet, outcome};
 use crate::config::ArchiveConfig;
 use crate::config::units::show_duration;
 use crate::peer::refusal::RemoteError;
-use crate::rpc::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound};
-use crate::rpc::requests::{ArchiverState, BeginRound, ProbeArchive};
+use crate::rpc::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, FullBackup, GoodRound};
+use crate::rpc::requests::{ArchiverState, BeginGeneration, BeginRound, ProbeArchive};
 use crate::seams::EngineFactory;
 
 const DEFAULTS: ArchiveSettings = ArchiveSettings { is_on: false, every_ms: 60_000, keep_ms: 7 * 86_400_000 };
@@ -30,8 +33,10 @@ const EVERY_MIN: Duration = Duration::from_secs(10);
 const KEEP_MIN: Duration = Duration::from_secs(1);
 /// A hundred years stand for ever, and leave room to calculate.
 const DURATION_MAX: Duration = Duration::from_secs(36_500 * 86_400);
-/// How long damage stays a finding.
-const DAMAGE_SHOWN: Duration = Duration::from_secs(86_400);
+/// How long repaired damage and an adopted key remain findings.
+const FINDING_SHOWN: Duration = Duration::from_secs(86_400);
+const KEY_CHANGED: &str = "the encryption key in archive.key_file has changed. If that was intended, store a copy of \
+    the new key outside the cluster, and keep the old key for older recovery points. Otherwise, restore the key file";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiverError {
@@ -88,11 +93,30 @@ pub(super) struct State {
     /// The newest good round, with its age at that instant.
     pub last_good: Option<(GoodRound, Instant)>,
     /// The last damage, and when it was found.
-    pub damage: Option<(String, Instant)>,
+    pub last_damage: Option<(String, Instant)>,
+    pub damage: KnownDamage,
+    /// The generation that this node has last resumed or extended.
+    pub generation: Option<GenerationName>,
+    pub key_change: KeyChange,
+    /// Another cluster writes to the archive.
+    pub conflict: Option<Conflict>,
+    /// The error of a request that is being repeated.
+    pub retried: Option<String>,
+    pub is_renewal_requested: bool,
+    pub renewal_error: Option<String>,
     pub is_round_wanted: bool,
     /// The running round, and the whole copy beside it that begins a generation.
     pub round: Option<CopyProgress>,
     pub renewal: Option<CopyProgress>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum KeyChange {
+    #[default]
+    None,
+    /// The current generation still uses the previous key.
+    Pending,
+    Adopted(Instant),
 }
 
 impl Archiver {
@@ -162,13 +186,20 @@ impl Archiver {
 
     /// Asks for a round that begins after this call, and does not wait for it: see [`ArchiveStatus::state_of`].
     pub async fn now(&self, caller: &Caller) -> Result<RoundTicket, ArchiverError> {
+        let node = self.archiver_for(caller).await?;
+        ticket(node, self.cluster.ask(node, BeginRound {}).await)
+    }
+
+    /// Like [`Self::now`], and also asks for a new generation: see [`ArchiveStatus::full_backup`].
+    pub async fn renew(&self, caller: &Caller) -> Result<RoundTicket, ArchiverError> {
+        let node = self.archiver_for(caller).await?;
+        ticket(node, self.cluster.ask(node, BeginGeneration {}).await)
+    }
+
+    async fn archiver_for(&self, caller: &Caller) -> Result<NodeId, ArchiverError> {
         self.cluster.access().require(caller, RequiredAccess::OPERATE).await?;
         self.cluster.image().archive().ok_or(ArchiverError::Off)?;
-
-        let node = status::elect(&self.reports().await).ok_or(ArchiverError::NoPlace)?;
-        let report =
-            self.cluster.ask(node, BeginRound {}).await.map_err(|error| ArchiverError::Node { node, error })?;
-        Ok(RoundTicket { run: report.rounds.run, round: report.rounds.begun + 1 })
+        status::elect(&self.reports().await).ok_or(ArchiverError::NoPlace)
     }
 
     /// Takes a second at most.
@@ -217,7 +248,11 @@ impl Archiver {
         }
 
         let mut state = self.state();
-        if question == ArchiveQuestion::BeginRound {
+        if question == ArchiveQuestion::BeginGeneration {
+            state.is_renewal_requested = true;
+            state.renewal_error = None;
+        }
+        if matches!(question, ArchiveQuestion::BeginRound | ArchiveQuestion::BeginGeneration) {
             state.is_round_wanted = true;
             self.signals.schedule.notify_one();
         }
@@ -226,7 +261,10 @@ impl Archiver {
         report.is_busy = state.round.is_some() || state.renewal.is_some();
         report.watched_ms = state.settings.map_or(0, |(_, since)| elapsed_ms(since));
         report.last_good = state.good_round();
-        report.damage = state.damage.clone().filter(|(_, at)| at.elapsed() < DAMAGE_SHOWN).map(|(words, _)| words);
+        let damage = state.last_damage.as_ref().filter(|(_, at)| at.elapsed() < FINDING_SHOWN || state.needs_repair());
+        report.damage = damage.map(|(words, _)| words.clone());
+        report.full_backup = state.full_backup(self.cluster.clock().wall_ms());
+        report.warnings = state.warnings();
         report.rounds.run = self.cluster.peers.directory().boot() as u32;
         report.copying = state.round.into_iter().chain(state.renewal).find(|copy| copy.total_bytes > 0);
         Ok(report)
@@ -237,15 +275,84 @@ impl Archiver {
         self.state().settings.map_or(DEFAULTS, |(settings, _)| settings)
     }
 
+    pub(super) fn every(&self) -> Duration {
+        Duration::from_millis(self.settings().every_ms)
+    }
+
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 }
 
 impl State {
+    /// Another node is the archiver, so the findings of this node must expire.
+    pub fn stand_by(&mut self) {
+        self.generation = None;
+        self.is_renewal_requested = false;
+        if self.key_change == KeyChange::Pending {
+            self.key_change = KeyChange::Adopted(Instant::now());
+        }
+    }
+
+    pub fn needs_repair(&self) -> bool {
+        self.generation.as_ref().is_some_and(|generation| self.damage.is_in(generation))
+    }
+
+    /// Whether the current generation must be replaced regardless of its age and size.
+    pub fn is_renewal_urgent(&self) -> bool {
+        self.needs_repair() || self.is_renewal_requested || self.key_change == KeyChange::Pending
+    }
+
+    /// Records that a round has succeeded in `generation`.
+    pub fn note_generation(&mut self, generation: &GenerationName, has_old_key: bool) {
+        let has_switched = self.generation.replace(generation.clone()).as_ref() != Some(generation);
+        if has_switched {
+            self.is_renewal_requested = false;
+        }
+        self.key_change = match self.key_change {
+            _ if has_old_key => KeyChange::Pending,
+            KeyChange::Pending if has_switched => KeyChange::Adopted(Instant::now()),
+            KeyChange::Pending => KeyChange::None,
+            unchanged => unchanged,
+        };
+    }
+
+    fn full_backup(&self, now_ms: i64) -> Option<FullBackup> {
+        let is_repair = self.needs_repair();
+        let restorable = self.damage.restorable.as_ref().filter(|_| is_repair);
+        (self.is_renewal_urgent() || self.renewal.is_some()).then(|| FullBackup {
+            is_repair,
+            restorable_age_ms: restorable.and_then(|point| u64::try_from(now_ms - point.time_ms).ok()),
+            error: self.renewal_error.clone(),
+        })
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if let Some(conflict) = self.conflict {
+            warnings.push(format!(
+                "pruning has stopped, because {conflict}. Change archive.to in the cluster that was started from a \
+                 copy of the data directories"
+            ));
+        }
+        match self.key_change {
+            KeyChange::None => {}
+            KeyChange::Adopted(at) if at.elapsed() >= FINDING_SHOWN => {}
+            KeyChange::Pending | KeyChange::Adopted(_) => warnings.push(KEY_CHANGED.to_owned()),
+        }
+        warnings.extend(self.retried.iter().map(|error| format!("a failed request is being retried: {error}")));
+        warnings.extend(self.renewal_error.iter().map(|error| format!("a new full backup failed: {error}")));
+        warnings
+    }
+
     fn good_round(&self) -> Option<GoodRound> {
         self.last_good.map(|(good, at)| GoodRound { age_ms: good.age_ms.saturating_add(elapsed_ms(at)), ..good })
     }
+}
+
+fn ticket(node: NodeId, response: Result<ArchiverReport, AskError>) -> Result<RoundTicket, ArchiverError> {
+    let rounds = response.map_err(|error| ArchiverError::Node { node, error })?.rounds;
+    Ok(RoundTicket { run: rounds.run, round: rounds.begun + 1 })
 }
 
 /// Rounds up, so that an age never shrinks by passing from node to node.

@@ -155,7 +155,7 @@ impl Archive {
         Ok(chain)
     }
 
-    async fn check_packs(&self, generation: &Generation, read: &ReadPoint<'_>) -> Result<(), FormatError> {
+    pub(super) async fn check_packs(&self, generation: &Generation, read: &ReadPoint<'_>) -> Result<(), FormatError> {
         for number in 0..read.point.packs.len() {
             let pack = read.pack(generation, number)?;
             if !generation.objects.contains_key(&pack) {
@@ -177,7 +177,11 @@ impl Archive {
         join_all(reads).await
     }
 
-    async fn read_point<'a>(&self, generation: &Generation, name: &'a PointName) -> Result<ReadPoint<'a>, FormatError> {
+    pub(super) async fn read_point<'a>(
+        &self,
+        generation: &Generation,
+        name: &'a PointName,
+    ) -> Result<ReadPoint<'a>, FormatError> {
         let object = name.to_string();
         let length = generation.objects.get(&object).ok_or_else(|| FormatError::damaged(name, MISSING))?.bytes;
         if length == 0 || length > POINT_BYTES_MAX as u64 {

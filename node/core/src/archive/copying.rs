@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::GroupId;
 use model::controller::security::Security;
+use model::level::Level;
 use parking_lot::Mutex;
 use raft::backup::Frame;
 use tokio::time::timeout;
@@ -17,7 +18,8 @@ use super::error::FormatError;
 use super::key::ArchiveKey;
 use super::paced::PacedStore;
 use super::place::Archive;
-use super::point::blocking;
+use super::point::{blocking, copy_bytes_max};
+use super::retrying::RetryingStore;
 use super::writer::PointWriter;
 use crate::backup::{CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
 use crate::config::ArchivePlace;
@@ -43,17 +45,28 @@ impl From<FormatError> for RoundError {
     }
 }
 
+/// Whether the chain whose copy has failed with `error` can gain no further point.
+pub(super) fn ends_generation(error: &RoundError) -> bool {
+    use FormatError::{Damaged, Key, Newer};
+    matches!(error, CopyError::Diverged(_) | CopyError::Sink(Damaged { .. } | Key(_) | Newer { .. }))
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Round,
-    /// The first point of a generation, beside the rounds of the old one. It must be whole.
-    Renewal,
+    /// A point of a new generation, beside the rounds of the old one.
+    Renewal {
+        is_partial: bool,
+    },
 }
 
 impl Archiver {
     /// Reads the key and the credentials anew. A place that is down shows here, before the cluster pauses for it.
     pub(super) async fn open(&self) -> Result<Archive, FormatError> {
-        let archive = self.open_unmarked()?;
+        let mut archive = self.open_unmarked()?;
+        let archiver = self.clone();
+        let on_retry = move |error: Option<&ObjectError>| archiver.state().retried = error.map(ToString::to_string);
+        archive.store = Arc::new(RetryingStore::new(archive.store.clone(), on_retry));
         archive.check_marker().await?;
         Ok(archive)
     }
@@ -102,7 +115,10 @@ impl Archiver {
 
     async fn try_requests(&self, marks: bool) -> Result<(), FormatError> {
         let _probing = self.signals.probing.lock().await;
-        let archive = if marks { self.open_unmarked()? } else { self.open().await? };
+        let archive = self.open_unmarked()?;
+        if !marks {
+            archive.check_marker().await?;
+        }
 
         let name = format!("{PROBES}node-{}", self.cluster.node_id());
         let written = Bytes::from(format!("{:016x}", rand::random::<u64>()));
@@ -119,7 +135,9 @@ impl Archiver {
 
     /// Returns `chain` with its new point, or as it is if nothing is new.
     pub(super) async fn copy(&self, archive: &Archive, chain: Chain, purpose: Purpose) -> Result<Chain, RoundError> {
-        let mut sink = Screened { writer: archive.writer(&chain)?, refuses_secrets: self.refuses_secrets() };
+        let has_level6 = self.cluster.image().require(Level::V6).is_ok();
+        let bytes_max = if chain.first.is_none() { copy_bytes_max(has_level6) } else { u64::MAX };
+        let mut sink = Screened { writer: archive.writer(&chain)?, refuses_secrets: self.refuses_secrets(), bytes_max };
         let pausing = Mutex::new(Some(self.signals.pausing.lock().await));
         let on_event = |event: CopyEvent| {
             if matches!(event, CopyEvent::Began { .. }) {
@@ -128,7 +146,8 @@ impl Archiver {
             note_progress(&mut self.state(), purpose, &event);
         };
         let interrupted = Box::pin(std::future::pending::<()>());
-        let options = CopyOptions { is_partial: purpose == Purpose::Round, on_event: &on_event, interrupted };
+        let is_partial = matches!(purpose, Purpose::Round | Purpose::Renewal { is_partial: true });
+        let options = CopyOptions { is_partial, on_event: &on_event, interrupted };
 
         let mut copied = Box::pin(copy_cluster(&self.backups, &mut sink, options)).await;
         *pausing.lock() = None;
@@ -167,6 +186,8 @@ fn note_progress(state: &mut State, purpose: Purpose, event: &CopyEvent) {
 struct Screened {
     writer: PointWriter,
     refuses_secrets: bool,
+    /// The limit on the size of the logs, which applies only to a full copy.
+    bytes_max: u64,
 }
 
 impl Sink for Screened {
@@ -174,6 +195,10 @@ impl Sink for Screened {
 
     fn held(&self) -> BTreeMap<GroupId, Held> {
         self.writer.held()
+    }
+
+    fn check_size(&self, bytes: u64) -> Result<(), FormatError> {
+        if bytes > self.bytes_max { Err(FormatError::TooLarge) } else { Ok(()) }
     }
 
     async fn write(&mut self, piece: Piece) -> Result<(), FormatError> {

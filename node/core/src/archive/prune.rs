@@ -3,8 +3,10 @@
 //! still has its parent and its packs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use model::planted::{self, Bug};
+use tokio::time::Instant;
 
 use super::error::FormatError;
 use super::listing::{Generation, Listing};
@@ -13,6 +15,8 @@ use super::place::Archive;
 
 /// A copy that has written nothing for a day has ended.
 const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
+/// A running copy stores a pack more often than this, so a wrong clock cannot make its packs expire.
+const ORPHAN_WATCH_TIME: Duration = Duration::from_secs(3_600);
 
 /// Whether a point is older than the time for which points are kept.
 type IsOld<'a> = &'a (dyn Fn(&PointName) -> bool + Sync);
@@ -44,10 +48,45 @@ impl Archive {
         }
 
         let names = plan(&listing, successor, is_old);
-        for name in &names {
+        self.delete_all(&names).await?;
+        damage.map_or(Ok(names.len() as u64), Err)
+    }
+
+    pub(super) async fn delete_all(&self, names: &[String]) -> Result<(), FormatError> {
+        for name in names {
             self.store.delete(name).await?;
         }
-        damage.map_or(Ok(names.len() as u64), Err)
+        Ok(())
+    }
+}
+
+/// Finds the packs of failed copies even if no later point is stored, for example because those packs fill the place.
+/// For each copy, it holds the number of packs and when that number was first seen.
+#[derive(Default)]
+pub(super) struct Orphans(BTreeMap<u64, (usize, Instant)>);
+
+impl Orphans {
+    /// Returns the names of the packs to delete.
+    pub fn expired(&mut self, listing: &Listing, now_ms: i64) -> Vec<String> {
+        let ended = abandoned(listing, Some(now_ms));
+        let mut copies: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        for (name, object) in listing.generations.iter().flat_map(|generation| &generation.objects) {
+            if ended.contains(&object.point) {
+                copies.entry(object.point).or_default().push(name.clone());
+            }
+        }
+
+        let known = std::mem::take(&mut self.0);
+        let mut expired = Vec::new();
+        for (id, packs) in copies {
+            let unchanged = known.get(&id).filter(|(count, _)| *count == packs.len());
+            let since = unchanged.map_or_else(Instant::now, |(_, since)| *since);
+            self.0.insert(id, (packs.len(), since));
+            if since.elapsed() >= ORPHAN_WATCH_TIME {
+                expired.extend(packs);
+            }
+        }
+        expired
     }
 }
 
@@ -74,7 +113,7 @@ fn superseded<'a>(listing: &'a Listing, successor: u64, is_old: IsOld<'_>) -> Ve
 /// The names to delete, in order.
 fn plan(listing: &Listing, successor: u64, is_old: IsOld<'_>) -> Vec<String> {
     let mut names = Vec::new();
-    let mut ended = abandoned(listing);
+    let mut ended = abandoned(listing, None);
     for generation in superseded(listing, successor, is_old) {
         for point in generation.points.iter().rev() {
             names.push(point.to_string());
@@ -89,15 +128,17 @@ fn plan(listing: &Listing, successor: u64, is_old: IsOld<'_>) -> Vec<String> {
     names
 }
 
-/// The ids of the points that have only packs, all written a day before the last point by the store's clock. No other
-/// object tells the time, since one from a clock that ran ahead would take the packs from every running copy.
-fn abandoned(listing: &Listing) -> BTreeSet<u64> {
+/// The ids of the points that have only packs, all written a day before `now_ms`. The default is the time of the last
+/// point by the store's clock. No other object tells the time, since one from a clock that ran ahead would take the
+/// packs from every running copy.
+fn abandoned(listing: &Listing, now_ms: Option<i64>) -> BTreeSet<u64> {
     let mut last_writes: BTreeMap<u64, i64> = BTreeMap::new();
     for object in listing.generations.iter().flat_map(|generation| generation.objects.values()) {
         let last_ms = last_writes.entry(object.point).or_insert(object.written_ms);
         *last_ms = object.written_ms.max(*last_ms);
     }
-    let now_ms = listing.points().next_back().and_then(|last| last_writes.get(&last.id).copied()).unwrap_or(0);
+    let last_point_ms = listing.points().next_back().and_then(|last| last_writes.get(&last.id).copied());
+    let now_ms = now_ms.or(last_point_ms).unwrap_or(0);
 
     // A parent that is missing may be put back.
     for point in listing.points() {

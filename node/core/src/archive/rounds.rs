@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::archiver::Archiver;
-use super::copying::{Purpose, RoundError};
+use super::archiver::{Archiver, KeyChange};
+use super::copying::{Purpose, RoundError, ends_generation};
 use super::error::FormatError;
 use super::place::Archive;
-use super::session::{ArchiverSession, Basis};
+use super::session::{ArchiverSession, Basis, KeyedChain};
 use super::status;
 use crate::backup::CopyError;
 use crate::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
@@ -42,7 +42,11 @@ impl Archiver {
             }
             let mut state = self.state();
             state.last_good = None;
-            state.damage = None;
+            if !state.needs_repair() {
+                state.last_damage = None;
+            }
+            state.key_change = KeyChange::None;
+            state.is_renewal_requested = false;
             state.round = None;
             state.report = ArchiverReport { rounds: state.report.rounds, ..ArchiverReport::default() };
         }
@@ -75,6 +79,7 @@ impl Archiver {
 
     async fn stand_by(&self) {
         let _only_to_compare = self.read_key();
+        self.state().stand_by();
         if self.state().is_round_wanted {
             self.begin_round();
             self.end_round(Some("another node has become the archiver: try again".to_owned()));
@@ -92,10 +97,6 @@ impl Archiver {
                 return;
             }
         }
-    }
-
-    fn every(&self) -> Duration {
-        Duration::from_millis(self.settings().every_ms)
     }
 
     fn begin_round(&self) {
@@ -138,7 +139,7 @@ impl ArchiverSession {
             }
 
             // A failed round counts too: only pruning makes room in a full place.
-            self.round_ended.notify_one();
+            self.upkeep_due.notify_one();
             if let Some(error) = error {
                 let intervals_max = if matches!(error, CopyError::Pause { .. }) { BACK_OFF_MAX } else { 1 };
                 let factor = 2_u32.saturating_pow(failures);
@@ -169,6 +170,9 @@ impl ArchiverSession {
             other => return other,
         };
         if let CopyError::Sink(error) = &error {
+            if matches!(error, FormatError::Key(_)) {
+                self.archiver.state().key_change = KeyChange::Adopted(Instant::now());
+            }
             self.note_damage(&archive, error).await?;
         }
         tracing::warn!(reason = %error, "the archive needs a new generation (full backup)");
@@ -176,46 +180,49 @@ impl ArchiverSession {
         self.extend(&archive, Basis::Nothing).await
     }
 
-    async fn extend(&self, archive: &Archive, basis: Basis) -> Result<(), RoundError> {
-        let cluster = &self.archiver.cluster;
-        let chain = match basis {
-            Basis::Chain(chain) => *chain,
-            basis => {
-                let listing = archive.list(&cluster.cluster_id()).await?;
-                let last = listing.points().next_back().filter(|_| matches!(basis, Basis::Stored)).cloned();
-                match last {
-                    Some(last) => {
-                        let chain = archive.resume(&listing, &last).await?;
-                        self.head.lock().basis = Basis::Chain(Box::new(chain.clone()));
-                        chain
-                    }
-                    None => archive.begin(&listing),
-                }
-            }
+    async fn load(&self, archive: &Archive, basis: Basis) -> Result<KeyedChain, FormatError> {
+        let resumes = match basis {
+            Basis::Chain(current) => return Ok(*current),
+            Basis::Stored => true,
+            Basis::Nothing => false,
         };
+        let key = archive.key.clone();
+        let listing = archive.list(&self.archiver.cluster.cluster_id()).await?;
+        // The last generation does not have the newest point while it is catching up.
+        let newest = listing.newest(&|_| resumes).cloned();
+        let Some(last) = newest else { return Ok(KeyedChain { chain: archive.begin(&listing), key }) };
 
-        let is_first = chain.first.is_none();
+        self.archiver.state().generation = Some(last.generation.clone());
+        let current = KeyedChain { chain: archive.resume(&listing, &last).await?, key };
+        self.head.lock().basis = Basis::Chain(Box::new(current.clone()));
+        Ok(current)
+    }
+
+    async fn extend(&self, archive: &Archive, basis: Basis) -> Result<(), RoundError> {
+        let current = self.load(archive, basis).await?;
+        let has_old_key = !current.has_key_of(archive);
+        let archive = current.unlock(archive);
+        let is_first = current.chain.first.is_none();
         let before_the_moment = Instant::now();
-        let chain = self.archiver.copy(archive, chain, Purpose::Round).await?;
+        let chain = self.archiver.copy(&archive, current.chain, Purpose::Round).await?;
+
+        let mut state = self.archiver.state();
+        state.note_generation(&chain.generation, has_old_key);
         if let Some(last) = &chain.last {
-            let mut state = self.archiver.state();
             let point = StoredPoint { name: last.to_string(), time_ms: last.time_ms, is_partial: last.is_partial };
             state.report.last_point = Some(point);
-            if !last.is_partial {
-                state.last_good = Some((GoodRound { node: cluster.node_id(), age_ms: 0 }, before_the_moment));
+            if !last.is_partial && !state.needs_repair() {
+                let node = self.archiver.cluster.node_id();
+                state.last_good = Some((GoodRound { node, age_ms: 0 }, before_the_moment));
             }
         }
+        drop(state);
 
         let mut head = self.head.lock();
         if is_first {
             head.unread.clone_from(&chain.first);
         }
-        head.basis = Basis::Chain(Box::new(chain));
+        head.basis = Basis::Chain(Box::new(KeyedChain { chain, key: current.key }));
         Ok(())
     }
-}
-
-fn ends_generation(error: &RoundError) -> bool {
-    use FormatError::{Damaged, Key, Newer};
-    matches!(error, CopyError::Diverged(_) | CopyError::Sink(Damaged { .. } | Key(_) | Newer { .. }))
 }

@@ -1,5 +1,6 @@
-//! A node's time as the archiver: the chain that its rounds extend, and that its upkeep replaces.
+//! A node's time as the archiver: the chain that its rounds extend, and that a renewal replaces.
 //! Invariant: a session begins without a chain, so a node never builds on what it knew before another archived.
+use model::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -7,13 +8,16 @@ use tokio::time::Instant;
 use super::archiver::Archiver;
 use super::chain::Chain;
 use super::error::FormatError;
+use super::key::ArchiveKey;
 use super::names::{GenerationName, PointName};
 use super::place::Archive;
 
 pub(super) struct ArchiverSession {
     pub archiver: Archiver,
     pub began: Instant,
-    pub round_ended: Notify,
+    /// The time of day at `began`.
+    pub began_ms: i64,
+    pub upkeep_due: Notify,
     pub head: Mutex<Head>,
 }
 
@@ -21,31 +25,55 @@ pub(super) struct ArchiverSession {
 pub(super) struct Head {
     /// What the next round builds on. Only rounds change it.
     pub basis: Basis,
-    /// What takes the place of this generation once the running round has ended.
-    pub replacement: Option<(GenerationName, Basis)>,
+    /// A generation, and the chain that replaces it in the next round.
+    pub replacement: Option<(GenerationName, KeyedChain)>,
     /// The first point of a new generation, until it is read back.
     pub unread: Option<PointName>,
 }
 
 #[derive(Clone, Default)]
 pub(super) enum Basis {
-    /// The newest generation in the place, if there is one.
+    /// The newest point in the place, if there is one.
     #[default]
     Stored,
     Nothing,
-    Chain(Box<Chain>),
+    Chain(Box<KeyedChain>),
+}
+
+/// A chain keeps its key, so that it can gain points after the key file has changed.
+#[derive(Clone)]
+pub(super) struct KeyedChain {
+    pub chain: Chain,
+    pub key: Option<ArchiveKey>,
+}
+
+impl KeyedChain {
+    /// `archive` with the key of this chain.
+    pub fn unlock(&self, archive: &Archive) -> Archive {
+        Archive { key: self.key.clone(), ..archive.clone() }
+    }
+
+    pub fn has_key_of(&self, archive: &Archive) -> bool {
+        self.key.as_ref().map(ArchiveKey::id) == archive.key_id()
+    }
 }
 
 impl Head {
-    pub fn chain(&self) -> Option<&Chain> {
-        if let Basis::Chain(chain) = &self.basis { Some(chain) } else { None }
-    }
-
     pub fn next_basis(&mut self) -> Basis {
-        if let Some((generation, basis)) = self.replacement.take()
-            && self.chain().is_some_and(|chain| chain.generation == generation)
+        if let Some((generation, mut new)) = self.replacement.take()
+            && let Basis::Chain(old) = &self.basis
+            && old.chain.generation == generation
         {
-            self.basis = basis;
+            // Readers take the latest point, which must not remain in a generation that is damaged or has an old key.
+            // Copying the metadata again produces a point even in an idle cluster.
+            let time_ms = |chain: &Chain| chain.last.as_ref().map(|last| last.time_ms);
+            if time_ms(&old.chain) >= time_ms(&new.chain)
+                && let Some(controller) = new.chain.groups.get_mut(&GroupId::CONTROLLER)
+            {
+                controller.held = None;
+            }
+            self.unread.clone_from(&new.chain.first);
+            self.basis = Basis::Chain(Box::new(new));
         }
         self.basis.clone()
     }
@@ -53,24 +81,31 @@ impl Head {
 
 impl ArchiverSession {
     pub fn new(archiver: Archiver) -> Self {
-        Self { archiver, began: Instant::now(), round_ended: Notify::new(), head: Mutex::default() }
+        let began_ms = archiver.cluster.clock().wall_ms();
+        Self { archiver, began: Instant::now(), began_ms, upkeep_due: Notify::new(), head: Mutex::default() }
     }
 
-    /// Makes a finding of `error` if it is damage. A generation with damage gets no further point.
+    /// The chain that the rounds extend, unless they are switching to another generation.
+    pub fn current(&self) -> Option<KeyedChain> {
+        let generation = self.archiver.state().generation.clone()?;
+        let head = self.head.lock();
+        let Basis::Chain(current) = &head.basis else { return None };
+        (head.replacement.is_none() && current.chain.generation == generation).then(|| KeyedChain::clone(current))
+    }
+
+    /// Raises a finding if `error` is damage. Damage in the current generation also causes a renewal.
     ///
     /// # Errors
-    /// The marker is missing too, so the place is only unmounted.
+    /// The store fails, or the marker is missing too, which means that the place is only unmounted.
     pub async fn note_damage(&self, archive: &Archive, error: &FormatError) -> Result<(), FormatError> {
         let FormatError::Damaged { object, fault, .. } = error else { return Ok(()) };
+        let listing = archive.list(&self.archiver.cluster.cluster_id()).await?;
         archive.check_marker().await?;
         tracing::error!(%error, "the archiver found a damaged or missing object");
-        self.archiver.state().damage = Some((format!("{object} {fault}"), Instant::now()));
 
-        let mut head = self.head.lock();
-        let generation = head.chain().map(|chain| chain.generation.clone());
-        if let Some(generation) = generation.filter(|generation| object.starts_with(&generation.to_string())) {
-            head.replacement = Some((generation, Basis::Nothing));
-        }
+        let mut state = self.archiver.state();
+        state.last_damage = Some((format!("{object} {fault}"), Instant::now()));
+        state.damage.add(&listing, object);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use model::controller::ArchiveSettings;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
+use crate::rpc::archive::{ArchiverReport, CopyProgress, FullBackup, GoodRound, RoundCount, StoredPoint};
 
 /// So many intervals may pass without a good round.
 const STALE_INTERVALS: u64 = 3;
@@ -30,7 +30,8 @@ pub struct ArchiveStatus {
     pub place: Option<String>,
     /// Whether the archiver has an encryption key; null until the archiver has checked.
     pub is_encrypted: Option<bool>,
-    /// The time since the archive was last complete and up to date; null if unknown.
+    /// The time since the archive was last complete and up to date; null if unknown. During a repair, this is the
+    /// age of the newest recovery point that can be restored.
     pub age_ms: Option<u64>,
     /// True if no archiver responds, or if the archive has not been complete and up to date for three intervals.
     pub is_stale: bool,
@@ -38,12 +39,15 @@ pub struct ArchiveStatus {
     pub last_point: Option<StoredPoint>,
     /// The progress of the running upload, if any.
     pub copying: Option<CopyProgress>,
+    /// The new full backup that is pending or running, if any.
+    pub full_backup: Option<FullBackup>,
     /// The reason why the last backup attempt failed.
     pub error: Option<String>,
     /// Missing or modified objects that an archiver has found in the archive location, within about the last day.
     pub damage: Option<String>,
     /// Problems that do not prevent new recovery points yet: a node's archive location or key is unusable or differs
-    /// from the others, or old recovery points cannot be deleted.
+    /// from the others, the key has changed, another cluster writes to the archive, requests fail, or old recovery
+    /// points cannot be deleted.
     pub warnings: Vec<String>,
     /// Counters of the archiver's backup attempts (rounds).
     pub rounds: RoundCount,
@@ -71,7 +75,11 @@ impl ArchiveStatus {
     pub(super) fn of(settings: ArchiveSettings, reports: &Reports) -> Self {
         let node = elect(reports);
         let report = node.and_then(|node| reports.get(&node)).cloned().unwrap_or_default();
-        let age_ms = newest_good(reports).map(|good| good.age_ms);
+        let repair = report.full_backup.as_ref().filter(|backup| backup.is_repair);
+        let age_ms = match repair {
+            Some(repair) => repair.restorable_age_ms,
+            None => newest_good(reports).map(|good| good.age_ms),
+        };
         // After all nodes have restarted, the archiver has three intervals to find out.
         let watched_ms = reports.values().map(|report| report.watched_ms).max().unwrap_or(0);
         let is_late = age_ms.unwrap_or(watched_ms) > settings.every_ms.saturating_mul(STALE_INTERVALS);
@@ -81,6 +89,9 @@ impl ArchiveStatus {
             warnings.extend(report.place_error.iter().map(|error| format!("node {other} cannot archive: {error}")));
         }
         warnings.extend(report.upkeep_error);
+        for (node, report) in reports {
+            warnings.extend(report.warnings.iter().map(|warning| format!("on node {node}, {warning}")));
+        }
 
         Self {
             enabled: true,
@@ -93,8 +104,9 @@ impl ArchiveStatus {
             is_stale: is_late || node.is_none(),
             last_point: report.last_point,
             copying: report.copying,
+            full_backup: report.full_backup,
             error: report.error,
-            damage: reports.values().find_map(|report| report.damage.clone()),
+            damage: report.damage.or_else(|| reports.values().find_map(|other| other.damage.clone())),
             warnings,
             rounds: report.rounds,
         }

@@ -211,6 +211,9 @@ keys! {
     "archive.bytes_per_second" archive.bytes_per_second as ByteSize:
         "Maximum rate of writes to and reads from the archive location. A new full backup or a verification uses half \
          of it, so it must exceed twice the rate at which clients write. 0 means no limit.";
+    "archive.scrub_interval" archive.scrub_interval:
+        "Time in which the archiver downloads every object of the archive once to detect damage. If empty, the \
+         archive's retention time (--keep) is used. 0s disables scrubbing.";
     "log.format" log_format: "Log format: human or json.";
     "log.level" log_level: "Log filter, such as `info` or `info,raft=debug`. RUST_LOG overrides this setting.";
     "runtime.workers" workers: "Number of worker threads.";

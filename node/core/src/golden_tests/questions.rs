@@ -138,6 +138,8 @@ fn archiver() -> ArchiverReport {
         error: Some("down".to_owned()),
         damage: Some("missing".to_owned()),
         upkeep_error: None,
+        full_backup: None,
+        warnings: Vec::new(),
     }
 }
 

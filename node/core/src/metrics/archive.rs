@@ -22,7 +22,8 @@ impl Collector for ArchiveAge {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let metric = encoder.encode_descriptor(
             "archive_age_seconds",
-            "Seconds since the archive (the continuous backup) was last complete and up to date. Absent if unknown",
+            "Seconds since the archive (the continuous backup) was last complete and up to date. During a \
+             repair, the age of the newest restorable recovery point. Absent if unknown",
             None,
             Gauge,
         )?;

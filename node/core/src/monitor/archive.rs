@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::finding::Finding;
+use super::finding::{Finding, archive_age};
 use crate::archive::ArchiveStatus;
 use crate::config::units::{rounded_bytes, rounded_duration, show_duration};
 use crate::rpc::archive::CopyProgress;
@@ -18,9 +18,21 @@ pub fn archive_findings(status: &ArchiveStatus) -> Vec<Finding> {
         let age_seconds = status.age_ms.map(|ms| ms / 1_000);
         findings.push(Finding::ArchiveStale { age_seconds, reason, advice: advice.to_owned() });
     }
-    findings.extend(status.damage.clone().map(|reason| Finding::ArchiveDamaged { reason }));
+    if let Some(damage) = &status.damage {
+        let reason = restorable(status).map_or_else(|| damage.clone(), |restorable| format!("{damage}; {restorable}"));
+        findings.push(Finding::ArchiveDamaged { reason });
+    }
     findings.extend(status.warnings.iter().cloned().map(|reason| Finding::ArchiveAtRisk { reason }));
     findings
+}
+
+/// Says what can be restored while the newest recovery point is damaged.
+fn restorable(status: &ArchiveStatus) -> Option<String> {
+    let repair = status.full_backup.as_ref().filter(|backup| backup.is_repair)?;
+    Some(match repair.restorable_age_ms {
+        Some(ms) => format!("the newest restorable recovery point is {}", archive_age(Some(ms / 1_000))),
+        None => "no recovery point is known to be restorable".to_owned(),
+    })
 }
 
 /// The reason, and what to do.
@@ -34,6 +46,9 @@ fn why_stale(status: &ArchiveStatus) -> (String, &'static str) {
 
     if let Some(error) = &status.error {
         (format!("on node {node}, {error}"), "Fix the error, then run `flotilla archive now` to retry.")
+    } else if restorable(status).is_some() {
+        let advice = "Wait for the new full backup. `flotilla archive status` shows its progress.";
+        ("the newest recovery points depend on a damaged object".to_owned(), advice)
     } else if let Some(copy) = status.copying {
         let advice = "Wait for the copy to finish. If it is too slow, raise `archive.bytes_per_second`.";
         (format!("node {node} has copied {}", progress(copy)), advice)
@@ -69,6 +84,7 @@ pub fn archive_lines(status: &ArchiveStatus) -> Vec<(&'static str, String)> {
     {
         lines.push(("last point", format!("{time:.3}{}", if point.is_partial { ", partial" } else { "" })));
     }
+    lines.extend(restorable(status).map(|restorable| ("repairing", restorable)));
     lines.extend(status.copying.map(|copy| ("copying", progress(copy))));
     lines.extend(status.error.clone().map(|error| ("error", error)));
     lines

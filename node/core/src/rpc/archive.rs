@@ -13,6 +13,8 @@ pub enum ArchiveQuestion {
     },
     /// Begin a round as soon as the running one ends.
     BeginRound,
+    /// Begin a round, and then a new generation.
+    BeginGeneration,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,8 +36,23 @@ pub struct ArchiverReport {
     pub copying: Option<CopyProgress>,
     pub error: Option<String>,
     pub damage: Option<String>,
-    /// Why old generations stay, or a new one is not stored.
+    /// Why old generations stay, or the stored objects cannot be checked.
     pub upkeep_error: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_backup: Option<FullBackup>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// A full backup that starts a new generation of the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FullBackup {
+    /// Whether the current generation is damaged, so that new recovery points cannot be restored completely.
+    pub is_repair: bool,
+    /// During a repair, the age of the newest recovery point without known damage; null if none is known.
+    pub restorable_age_ms: Option<u64>,
+    /// The reason why the last attempt failed. The archiver tries again.
+    pub error: Option<String>,
 }
 
 /// A round that left the archive whole and equal to the cluster.

@@ -373,7 +373,10 @@ impl Question {
             Self::Clients | Self::CloseClient { .. } => V18,
             Self::Strings(_) | Self::Transactions(_) => V18,
             Self::ShareGroup(..) => V18,
-            Self::Archiver(_) => V18,
+            Self::Archiver(Named(question)) => match question {
+                ArchiveQuestion::State | ArchiveQuestion::Probe { .. } | ArchiveQuestion::BeginRound => V18,
+                ArchiveQuestion::BeginGeneration => V19,
+            },
             Self::Backup(..) => V18,
             Self::DiskContents | Self::TenantSizes => V19,
             Self::Tools(request) => match request {

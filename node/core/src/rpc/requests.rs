@@ -154,6 +154,10 @@ requests! {
         Question::Archiver(Named(ArchiveQuestion::Probe { marks }));
         Answered::Archiver(report) => report.0
     }
+    BeginGeneration {} -> ArchiverReport, Changes within 2_000 ms {
+        Question::Archiver(Named(ArchiveQuestion::BeginGeneration));
+        Answered::Archiver(report) => report.0
+    }
     BeginRound {} -> ArchiverReport, Changes within 2_000 ms {
         Question::Archiver(Named(ArchiveQuestion::BeginRound));
         Answered::Archiver(report) => report.0

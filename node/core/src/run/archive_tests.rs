@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::tests::{WAIT_TIMEOUT, start_with, use_until_it_serves};
 use super::*;
 use crate::access::{Caller, Permit};
-use crate::archive::{Archive, ArchiveStatus, ArchiverError, Generation, RoundState};
+use crate::archive::{Archive, ArchiveKey, ArchiveStatus, ArchiverError, Generation, RoundState};
 use crate::config::{ArchiveConfig, Storage};
 use crate::seams::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
@@ -26,6 +26,7 @@ struct World {
     disk: SimDisk,
     objects: MemoryStore,
     began: Instant,
+    config: ArchiveConfig,
     faults: Arc<parking_lot::Mutex<Faults>>,
 }
 
@@ -39,6 +40,7 @@ struct Faults {
     refused_packs: Option<u32>,
     read_delay: Duration,
     forbids_deleting: bool,
+    forbids_reading_packs: bool,
     clock_ahead_ms: i64,
 }
 
@@ -69,6 +71,9 @@ impl ObjectStore for World {
     }
 
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> ObjectFuture<'a, Bytes> {
+        if name.ends_with(".pack") && self.faults.lock().forbids_reading_packs {
+            return Box::pin(std::future::ready(Err(ObjectError::Failed("AccessDenied".to_owned()))));
+        }
         after(self.faults.lock().read_delay, self.objects.get(name, range))
     }
 
@@ -111,12 +116,26 @@ struct Scene {
 
 impl Scene {
     async fn new() -> Self {
+        Self::with(ArchiveConfig::default()).await
+    }
+
+    async fn with(config: ArchiveConfig) -> Self {
         let objects = MemoryStore::default();
-        Self::start(World { disk: SimDisk::new(1), objects, began: Instant::now(), faults: Arc::default() }).await
+        let began = Instant::now();
+        Self::start(World { disk: SimDisk::new(1), objects, began, config, faults: Arc::default() }).await
+    }
+
+    /// The archive has two points, and its generation does not expire.
+    async fn lasting(config: ArchiveConfig) -> Self {
+        let scene = Self::with(config).await;
+        scene.node.rooms.archiver.on(&Caller::owner(), Some(EVERY), None).await.unwrap();
+        scene.now().await;
+        scene.change(1).await;
+        scene
     }
 
     async fn start(world: World) -> Self {
-        let archive = ArchiveConfig { to: "s3://bucket".parse().ok(), ..ArchiveConfig::default() };
+        let archive = ArchiveConfig { to: "s3://bucket".parse().ok(), ..world.config.clone() };
         let extras = Extras { archive, ..Extras::default() };
         let node = start_with(Arc::new(world.clone()), Arc::new(world.clone()), extras).await;
         timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
@@ -166,6 +185,38 @@ impl Scene {
     async fn generations(&self) -> Vec<Generation> {
         let archive = Archive::new(Arc::new(self.world.objects.clone()), None);
         archive.list(&self.node.rooms.cluster_id()).await.unwrap().generations
+    }
+
+    async fn until(&self, limit: Duration, is_reached: impl Fn(&ArchiveStatus) -> bool) -> ArchiveStatus {
+        let began = Instant::now();
+        loop {
+            let status = self.status().await;
+            if is_reached(&status) {
+                return status;
+            }
+            assert!(began.elapsed() < limit, "{status:?}");
+            sleep(EVERY / 10).await;
+        }
+    }
+
+    /// Stores a point, and flips a bit in its pack.
+    async fn corrupt_new_point(&self) -> String {
+        let objects = &self.world.objects;
+        let before = objects.list("").await.unwrap();
+        self.change(9).await;
+        let mut listed = objects.list("").await.unwrap().into_iter();
+        let pack = listed.find(|object| object.name.ends_with(".pack") && !before.contains(object)).unwrap();
+        let mut bytes = objects.get(&pack.name, 0..pack.bytes).await.unwrap().to_vec();
+        bytes[0] ^= 1;
+        objects.put(&pack.name, bytes.into()).await.unwrap();
+        pack.name
+    }
+
+    async fn newest_point_verifies(&self) -> bool {
+        let key = self.world.config.key_file.as_deref().map(|path| ArchiveKey::read(path).unwrap());
+        let archive = Archive::new(Arc::new(self.world.objects.clone()), key);
+        let listing = archive.find(None).await.unwrap();
+        archive.verify(&listing, listing.choose(None, false).unwrap(), &|_| ()).await.is_ok()
     }
 
     async fn delete(&self, ending: &str) {
@@ -218,7 +269,9 @@ async fn a_hanging_store_ends_its_round_and_holds_up_neither_clients_nor_a_stop(
     scene.on().await.unwrap();
     timeout(EVERY, use_until_it_serves(scene.node.rooms())).await.unwrap();
 
-    let status = scene.now().await;
+    let status = scene.until(4 * EVERY, |status| !status.warnings.is_empty()).await;
+    assert!(status.warnings[0].contains("is being retried"), "{status:?}");
+    let status = scene.until(40 * EVERY, |status| status.error.is_some()).await;
     assert!(status.is_stale && status.age_ms.is_none(), "{status:?}");
     assert!(status.error.unwrap().contains("did not respond within 30 seconds"));
 
@@ -324,4 +377,75 @@ async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_t
     let requests = scene.world.objects.requests();
     sleep(2 * EVERY).await;
     assert_eq!((scene.status().await, scene.world.objects.requests()), (ArchiveStatus::default(), requests));
+}
+
+#[tokio::test(start_paused = true)]
+async fn scrubbing_repairs_a_flipped_bit_and_a_failed_read_is_not_damage() {
+    let scene = Scene::lasting(ArchiveConfig { scrub_interval: Some(KEEP), ..ArchiveConfig::default() }).await;
+    scene.world.faults.lock().forbids_reading_packs = true;
+    let pack = scene.corrupt_new_point().await;
+    sleep(KEEP + 3 * EVERY / 2).await;
+    let status = scene.status().await;
+    assert!(status.damage.is_none() && status.warnings[0].contains("AccessDenied"), "{status:?}");
+
+    *scene.world.faults.lock() = Faults { slow_packs: 1, ..Faults::default() };
+    let status = scene.until(2 * EVERY, |status| status.damage.is_some() && status.copying.is_some()).await;
+    assert!(status.is_stale && status.age_ms > Some(KEEP.as_millis() as u64), "{status:?}");
+    assert!(status.damage.unwrap().contains(&pack));
+    assert!(!scene.newest_point_verifies().await);
+
+    let status = scene.until(3 * EVERY, |status| status.full_backup.is_none()).await;
+    assert!(!status.is_stale && scene.newest_point_verifies().await, "{status:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_archiver_scrubs_the_newest_objects_immediately() {
+    let scene = Scene::lasting(ArchiveConfig::default()).await;
+    scene.corrupt_new_point().await;
+    scene.node.stop().await;
+
+    let scene = Scene::start(scene.world).await;
+    scene.until(2 * EVERY, |status| status.damage.is_some() && status.full_backup.is_none()).await;
+    assert!(scene.newest_point_verifies().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn points_stay_in_the_old_generation_until_a_requested_one_has_caught_up() {
+    let scene = Scene::lasting(ArchiveConfig::default()).await;
+    let old = scene.generations().await[0].name.to_string();
+    sleep(2 * EVERY).await;
+    scene.world.faults.lock().slow_packs = 1;
+    scene.node.rooms.archiver.renew(&Caller::owner()).await.unwrap();
+
+    // The first change is made during the full copy, and the second while the new generation catches up.
+    for number in [2, 3] {
+        scene.until(3 * EVERY, |_| scene.world.faults.lock().slow_packs == 0).await;
+        let began = Instant::now();
+        let status = scene.change(number).await;
+        assert!(began.elapsed() < EVERY && status.last_point.unwrap().name.starts_with(&old));
+        sleep(EVERY + EVERY / 2).await;
+        scene.world.faults.lock().slow_packs = u32::from(number == 2);
+    }
+    let status = scene.until(3 * EVERY, |status| status.full_backup.is_none()).await;
+    assert!(!status.last_point.unwrap().name.starts_with(&old) && scene.newest_point_verifies().await);
+}
+
+#[cfg(feature = "tls")]
+#[tokio::test(start_paused = true)]
+async fn an_overwritten_key_file_is_reported_and_does_not_pause_the_points() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "a".repeat(32)).unwrap();
+    let config = ArchiveConfig { key_file: Some(file.path().to_owned()), ..ArchiveConfig::default() };
+    let scene = Scene::lasting(config).await;
+    sleep(2 * EVERY).await;
+    scene.world.faults.lock().slow_packs = 1;
+    std::fs::write(file.path(), "b".repeat(32)).unwrap();
+
+    let before = scene.until(2 * EVERY, |_| scene.world.faults.lock().slow_packs == 0).await;
+    assert_ne!(scene.change(2).await.last_point, before.last_point);
+    assert_eq!(scene.generations().await.len(), 1);
+
+    let status = scene.until(3 * EVERY, |status| status.full_backup.is_none()).await;
+    assert!(status.warnings[0].contains("archive.key_file has changed"), "{status:?}");
+    assert!(scene.newest_point_verifies().await);
 }

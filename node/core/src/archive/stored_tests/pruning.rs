@@ -1,6 +1,7 @@
 //! What pruning deletes, what it never deletes, and what a kill leaves.
 
 use super::{A, CLUSTER, Place, adds, is_point, pack_of, replaces, unconfirmed};
+use crate::archive::prune::Orphans;
 use crate::archive::{FormatError, PointName};
 use crate::seams::ObjectStore;
 
@@ -87,6 +88,21 @@ async fn an_object_from_a_clock_that_ran_ahead_takes_no_pack_from_a_running_copy
     place.point(&mut chain, 2, vec![adds(A, "a")]).await;
     place.store.put(&chain.generation.pack(1, 0), "pack".into()).await.unwrap();
     assert_eq!(prune(&place, 0).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn orphans_expire_without_a_newer_point_unless_their_copy_is_still_running() {
+    let place = Place::new();
+    let generation = place.generation(&[1]).await.generation;
+    let packs = [generation.pack(1, 0), generation.pack(1, 1)];
+    let mut orphans = Orphans::default();
+    for pack in &packs {
+        place.store.put(pack, "pack".into()).await.unwrap();
+        assert!(orphans.expired(&place.list().await, 2 * DAY_MS).is_empty());
+        tokio::time::advance(std::time::Duration::from_secs(3_600)).await;
+    }
+    assert_eq!(orphans.expired(&place.list().await, 2 * DAY_MS), packs);
+    assert!(orphans.expired(&place.list().await, DAY_MS).is_empty());
 }
 
 #[tokio::test]
