@@ -13,9 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Buf;
-use hmac::{Hmac, KeyInit, Mac};
-use sha2::Sha256;
 
+use self::cipher::hmac;
 use super::error::KeyError;
 use crate::config::text::decode;
 
@@ -108,16 +107,17 @@ fn forms(file: &[u8]) -> Vec<Vec<u8>> {
     forms
 }
 
-/// HKDF's extraction, and with a last byte of 1 its expansion to 32 bytes.
-fn hmac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    parts.iter().for_each(|part| mac.update(part));
-    mac.finalize().into_bytes().into()
-}
-
 #[cfg(feature = "tls")]
 mod cipher {
     use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+    use ring::hmac::{Context, HMAC_SHA256, Key};
+
+    /// HKDF's extraction, and with a last byte of 1 its expansion to 32 bytes.
+    pub fn hmac(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
+        let mut mac = Context::with_key(&Key::new(HMAC_SHA256, key));
+        parts.iter().for_each(|part| mac.update(part));
+        mac.sign().as_ref().try_into().expect("a SHA-256 digest has 32 bytes")
+    }
 
     fn cipher(key: &[u8; 32]) -> (LessSafeKey, Nonce) {
         let key = UnboundKey::new(&CHACHA20_POLY1305, key).expect("the key has the cipher's length");
@@ -140,6 +140,10 @@ mod cipher {
 /// The simulation must not link ring.
 #[cfg(not(feature = "tls"))]
 mod cipher {
+    pub fn hmac(_: &[u8], _: &[&[u8]]) -> [u8; 32] {
+        unreachable!("this build makes no key");
+    }
+
     pub fn seal(_: &[u8; 32], _: &str, _: &mut Vec<u8>) {
         unreachable!("this build makes no key");
     }

@@ -3,14 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
-use futures::future::join_all;
+use bytes::Bytes;
 use model::GroupId;
+use tokio::sync::Mutex;
 
 use super::chain::{Chain, REQUESTS_MAX, ReadPoint, generation_of};
 use super::error::{CHANGED, FormatError};
+use super::in_flight::InFlight;
 use super::listing::{Generation, Listing};
-use super::names::PointName;
+use super::names::{GenerationName, PointName};
 use super::place::{Archive, OnProgress, Progress, Step};
 use super::point::{Piece, blocking};
 use crate::backup::{BackupFile, Manifest};
@@ -52,6 +55,8 @@ struct GroupPiece {
     group: GroupId,
     piece: Piece,
     is_wanted: bool,
+    /// Set by the download if the piece is intact.
+    compressed: Option<Bytes>,
 }
 
 impl Archive {
@@ -111,24 +116,33 @@ impl OpenPoint<'_> {
     ) -> Result<(), FormatError> {
         let (names, total) = self.extent(groups, others);
         let mut done = 0;
+        let mut deliver = |request: Request| -> Result<(), FormatError> {
+            done += blocking(|| self.unpack(&request, &mut *take))?;
+            (self.progress)(Progress { step: Step::Frames, done, total });
+            Ok(())
+        };
+
+        let unsealing = Arc::new(Mutex::new(()));
+        let mut downloads = InFlight::new();
         for some in names.chunks(REQUESTS_MAX) {
             let mut requests = Vec::new();
             for read in self.archive.read_points(self.generation, some).await {
                 requests.extend(self.requests(&read?, groups, others)?);
             }
 
-            for some in requests.chunks(REQUESTS_MAX) {
-                let mut reads = Vec::new();
-                for request in some {
-                    reads.push(self.archive.get(&request.pack, request.range.clone()));
-                }
-                let answers = join_all(reads).await;
-                for (request, bytes) in some.iter().zip(answers) {
-                    let bytes = bytes?;
-                    done += blocking(|| self.unpack(request, &bytes, &mut *take))?;
-                    (self.progress)(Progress { step: Step::Frames, done, total });
+            for request in requests {
+                downloads.start(request.download(
+                    self.archive.clone(),
+                    self.generation.name.clone(),
+                    unsealing.clone(),
+                ));
+                if let Some(downloaded) = downloads.next_above(REQUESTS_MAX - 1).await {
+                    deliver(downloaded?)?;
                 }
             }
+        }
+        while let Some(downloaded) = downloads.next_above(0).await {
+            deliver(downloaded?)?;
         }
         Ok(())
     }
@@ -164,6 +178,7 @@ impl OpenPoint<'_> {
                         group,
                         piece: piece.clone(),
                         is_wanted,
+                        compressed: None,
                     }));
                 }
             }
@@ -189,13 +204,10 @@ impl OpenPoint<'_> {
     }
 
     /// Returns the bytes of the frames.
-    fn unpack(&self, request: &Request, bytes: &[u8], take: OnFrames<'_>) -> Result<u64, FormatError> {
+    fn unpack(&self, request: &Request, take: OnFrames<'_>) -> Result<u64, FormatError> {
         let mut unpacked = 0;
-        for GroupPiece { group, piece, is_wanted } in &request.pieces {
-            let start = piece.offset as usize - request.range.start as usize;
-            let context = Piece::context(&self.generation.name, request.point, *group);
-            let stored = bytes.get(start..start + piece.length as usize);
-            let frames = stored.and_then(|stored| piece.decode(self.archive.key.as_ref(), &context, stored));
+        for GroupPiece { group, piece, is_wanted, compressed } in &request.pieces {
+            let frames = compressed.as_deref().and_then(|compressed| piece.decompress(compressed));
             let frames = frames.ok_or_else(|| FormatError::damaged(&request.pack, CHANGED))?;
             if *is_wanted {
                 take(*group, &frames)?;
@@ -207,6 +219,27 @@ impl OpenPoint<'_> {
 }
 
 impl Request {
+    /// Reads, checks and decrypts the pieces. `unsealing` limits that work to one core for all downloads of a read.
+    async fn download(
+        mut self,
+        archive: Archive,
+        generation: GenerationName,
+        unsealing: Arc<Mutex<()>>,
+    ) -> Result<Self, FormatError> {
+        let bytes = archive.get(&self.pack, self.range.clone()).await?;
+        let _unsealing = unsealing.lock().await;
+        blocking(|| {
+            for GroupPiece { group, piece, compressed, .. } in &mut self.pieces {
+                let start = piece.offset as usize - self.range.start as usize;
+                let context = Piece::context(&generation, self.point, *group);
+                if let Some(stored) = bytes.get(start..start + piece.length as usize) {
+                    *compressed = piece.unseal(archive.key.as_ref(), &context, bytes.slice_ref(stored));
+                }
+            }
+        });
+        Ok(self)
+    }
+
     fn reaches(&self, next: &Piece) -> bool {
         let is_near = (self.range.end..=self.range.end + GAP_BYTES_MAX).contains(&u64::from(next.offset));
         self.pieces[0].piece.pack == next.pack && is_near && next.end() - self.range.start <= RANGE_BYTES_MAX

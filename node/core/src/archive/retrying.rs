@@ -39,7 +39,7 @@ impl RetryingStore {
         request: impl Fn() -> ObjectFuture<'a, T> + Send + Sync + 'a,
     ) -> ObjectFuture<'a, T> {
         Box::pin(async move {
-            let mut retry = None;
+            let mut retry: Option<Retry<'_>> = None;
             loop {
                 let error = match request().await {
                     Err(error @ ObjectError::Unavailable(_)) => error,

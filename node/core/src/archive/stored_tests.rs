@@ -1,8 +1,10 @@
 //! The stored format on a store in memory: what the tests share.
 
 mod encoding;
+mod histories;
 mod pruning;
 mod reading;
+mod transfers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

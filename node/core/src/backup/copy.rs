@@ -57,7 +57,9 @@ impl<'a, S: Sink> Copier<'a, S> {
         self.prefer_own(plan).await;
         join_all(self.look.nodes.iter().map(|node| self.look.session.release(*node, plan.spare_cuts(*node)))).await;
 
-        (self.on_event)(CopyEvent::Began { bytes: plan.sources.iter().map(|source| source.bytes).sum() });
+        let bytes: u64 = plan.sources.iter().map(|source| source.bytes).sum();
+        self.sink.lock().await.check_size(bytes).map_err(CopyError::Sink)?;
+        (self.on_event)(CopyEvent::Began { bytes });
         let nodes: BTreeSet<NodeId> = plan.sources.iter().map(|source| source.replica.node).collect();
         let outcomes = tokio::select! {
             biased;

@@ -6,6 +6,7 @@ use ring::digest::{Context, SHA256};
 #[cfg(not(feature = "tls"))]
 use sha2::{Digest, Sha256 as Context};
 
+#[derive(Clone)]
 pub(crate) struct Sha256(Context);
 
 impl Sha256 {

@@ -35,6 +35,11 @@ pub trait Sink: Send {
     /// [`super::CopiedGroup::held`] of each group after the last copy.
     fn held(&self) -> BTreeMap<GroupId, Held>;
 
+    /// Rejects a copy before its first piece if logs of `_bytes` in total cannot fit.
+    fn check_size(&self, _bytes: u64) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// The future is dropped only if the whole copy ends with an error.
     fn write(&mut self, piece: Piece) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
