@@ -1,13 +1,16 @@
 //! Text that fits the window. Output to a pipe or a file is never changed, so scripts see every column.
+//! Long commands show their progress on standard error: as a bar in a terminal, and otherwise as occasional lines.
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressStyle, WeakProgressBar};
 
 use super::output;
 
 const BYTES: &str = "{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left";
+/// How often progress is printed if standard error is not a terminal, as in the log of a job.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Columns of the window that standard output goes to; no limit without one.
 pub fn width() -> usize {
@@ -19,8 +22,9 @@ pub fn width() -> usize {
 
 /// Shows progress through `bytes` on standard error, until it is dropped.
 pub fn bytes_bar(label: &str, bytes: u64) -> anyhow::Result<ProgressBar> {
-    let style = ProgressStyle::with_template(BYTES)?;
-    Ok(ProgressBar::new(bytes).with_style(style).with_message(label.to_owned()).with_finish(ProgressFinish::AndClear))
+    let bar = spinner(label)?;
+    show_bytes(&bar, 0, bytes);
+    Ok(bar)
 }
 
 /// Shows on standard error that work of unknown length goes on, until it is dropped.
@@ -28,18 +32,41 @@ pub fn spinner(label: &str) -> anyhow::Result<ProgressBar> {
     let style = ProgressStyle::with_template("{msg} {spinner} {elapsed}")?;
     let spinner = ProgressBar::new_spinner().with_style(style).with_message(label.to_owned());
     spinner.enable_steady_tick(Duration::from_millis(200));
+    if spinner.is_hidden() {
+        tokio::spawn(print_lines(spinner.downgrade()));
+    }
     Ok(spinner.with_finish(ProgressFinish::AndClear))
+}
+
+async fn print_lines(bar: WeakProgressBar) {
+    loop {
+        tokio::time::sleep(LINE_INTERVAL).await;
+        let Some(bar) = bar.upgrade() else { return };
+        output::note(progress_line(&bar));
+    }
+}
+
+fn progress_line(bar: &ProgressBar) -> String {
+    let time = match bar.eta() {
+        left if left.is_zero() => format!("{} elapsed", HumanDuration(bar.elapsed())),
+        left => format!("about {} left", HumanDuration(left)),
+    };
+    let label = bar.message();
+    match bar.length() {
+        Some(total) => format!("{label}: {} of {}, {time}", output::bytes(bar.position()), output::bytes(total)),
+        None => format!("{label}: {time}"),
+    }
 }
 
 /// Turns a [`spinner`] into a bar, once the size of its work is known.
 pub fn show_bytes(bar: &ProgressBar, done: u64, total: u64) {
-    if bar.length().is_none()
-        && let Ok(style) = ProgressStyle::with_template(BYTES)
-    {
-        bar.set_style(style);
-    }
+    let is_first = bar.length().is_none();
     bar.set_length(total.max(done));
     bar.set_position(done);
+    if is_first && let Ok(style) = ProgressStyle::with_template(BYTES) {
+        bar.set_style(style);
+        bar.reset_eta();
+    }
 }
 
 /// Whether no line is longer than `width`.
