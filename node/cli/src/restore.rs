@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
+use indicatif::ProgressBar;
 use model::{GroupId, NodeId, limits};
 use node_core::backup::{BackupFolder, ExpiredRecords, Manifest, NewCluster, RestoreOptions};
 use node_core::cluster::random_topic_id;
@@ -42,6 +43,9 @@ pub struct Options {
     /// redis:strings to restore all Redis strings
     #[arg(long, value_name = "NAME", conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
     pub topic: Option<String>,
+    /// Virtual host of the stream in the backup, needed if several virtual hosts use its name
+    #[arg(long, requires = "topic", conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
+    vhost: Option<String>,
     /// Name of the restored topic or stream, which must not exist yet [default: the name in the backup]
     #[arg(long = "as", value_name = "NAME", requires = "topic")]
     #[arg(conflicts_with_all = ["into", "nodes", "node_id", "cluster_id"])]
@@ -120,8 +124,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         // The store makes files of its own, and all hold messages.
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
         lines.push(("new cluster", format!("{cluster_id}, {}", output::counted(nodes as u64, "node"))));
+        let bar = terminal::bytes_bar("restoring", wanted.iter().map(|node| cluster.bytes_of(*node)).sum())?;
         for (node, folder) in wanted.into_iter().zip(&folders) {
-            write(&cluster, node, folder).await.with_context(|| format!("cannot write {}", folder.display()))?;
+            write(&cluster, node, folder, &bar).await.with_context(|| format!("cannot write {}", folder.display()))?;
             lines.push(("data folder", folder.display().to_string()));
         }
         BackupFolder(into).sync()?;
@@ -232,14 +237,14 @@ fn verify(folder: &BackupFolder, manifest: &Manifest, wanted: impl Fn(GroupId) -
     Ok(folder.verify(&parts, &|bytes| bar.inc(bytes))?)
 }
 
-async fn write(cluster: &NewCluster, node: NodeId, folder: &Path) -> anyhow::Result<()> {
+async fn write(cluster: &NewCluster, node: NodeId, folder: &Path, bar: &ProgressBar) -> anyhow::Result<()> {
     // A folder that exists may be the root of a volume, which no other folder can replace.
     let exists = folder.exists();
     let partial = if exists { folder.join("restore.partial") } else { folder.with_extension("partial") };
     ensure!(!partial.exists(), "{} is left from an interrupted restore: delete it", partial.display());
     BackupFolder::create(&partial)?;
 
-    let bar = terminal::bytes_bar(&format!("node {node}"), cluster.bytes_of(node))?;
+    bar.set_message(format!("restoring node {node}"));
     let filled = cluster.fill(node, Rocks.open(&partial, &Storage::default())?, &|bytes| bar.inc(bytes)).await;
     let is_closed = Rocks::wait_closed(&partial);
     filled?;

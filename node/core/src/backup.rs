@@ -4,7 +4,7 @@
 //! ports, and for the archive, which uses requests between nodes (`peers`).
 //!
 //! 1. Every node pauses applying entries and records each replica's *cut*, which is its log up to that moment
-//!    (`source`). Then all nodes resume. A log is not purged until the copy has dropped its cut.
+//!    (`source`). Then all nodes resume. A log is not purged until its cut is copied, or its node needs the space.
 //! 2. The destination, called the *sink*, reports how much of each Raft group it already holds, and receives the
 //!    missing frames from one replica (`increment`). New frames are joined to old ones only if the partition's digest
 //!    chain leads from the sink's digest to the replica's.
@@ -16,9 +16,12 @@
 mod attempts;
 mod choice;
 mod copy;
+mod download;
 mod expired;
 mod folder;
+mod hash;
 mod increment;
+mod lookup;
 mod nodes;
 mod outcome;
 mod peers;
@@ -31,9 +34,12 @@ mod transactions;
 pub use attempts::{CopyOptions, copy_cluster};
 pub use choice::ChosenReplica;
 pub use copy::retried;
+pub(crate) use download::Download;
 pub use expired::ExpiredRecords;
 pub(crate) use folder::hex;
 pub use folder::{BackupFile, BackupFolder, Error, LeftOut, Manifest, PartWriter};
+pub(crate) use hash::Sha256;
+pub use lookup::find_topic;
 pub use nodes::{Look, NodeError, NodeReply, Nodes, Obstacle, Obstacles, Session};
 pub use outcome::{Copied, CopiedGroup, CopyError, CopyEvent};
 pub use restore::{NewCluster, RestoreOptions};

@@ -48,6 +48,9 @@ fn a_taken_name_is_refused_and_retention_is_named_or_turned_off() {
     let source = started(Servers::new(1, &[HASTY_RETENTION]));
     ok(&source, "topic create old --partitions 1", "");
     assert!(python("backup_records.py", &source).arg("old").status().unwrap().success());
+    for line in ["vhost create shop", "queue declare jobs", "queue declare jobs --vhost shop"] {
+        ok(&source, line, "");
+    }
     // The records are an hour old: they stay for now, but not for another hour.
     ok(&source, "cluster config set log.retention.ms=5400000", "");
     ok(&source, "backup copy", "");
@@ -57,6 +60,10 @@ fn a_taken_name_is_refused_and_retention_is_named_or_turned_off() {
         ("--topic old", "choose another name with --as NAME"),
         ("--topic old --dry-run", "topic old exists"),
         ("--topic olf", "the backup has no topic olf"),
+        ("--topic jobs", "is ambiguous"),
+        ("--topic jobs --vhost /", "topic jobs exists"),
+        ("--topic jobs --vhost shop", "is in topic queue-jobs-"),
+        ("--topic old --vhost shop", "--topic old --vhost /"),
         ("--topic old --as a/b", "topic a/b cannot be created"),
     ] {
         let refused = run(&source, &format!("restore copy {line}"), "");

@@ -2,14 +2,17 @@
 //! Invariant: no error repeats the place or the endpoint before they are known to hold no password.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use node_core::archive::{Archive, ArchiveKey, ChoiceError, FormatError, Listing};
+use node_core::archive::{Archive, ArchiveKey, ChoiceError, FormatError, Listing, RetryingStore};
 use node_core::config::load::{Sources, load};
 use node_core::config::{ArchiveConfig, ArchivePlace};
+use node_core::seams::ObjectError;
 
-use crate::{check, server, terminal};
+use crate::{check, output, server, terminal};
 
 /// The settings that a store's errors name, each with what stands for it here.
 const FLAGS: [(&str, &str); 6] = [
@@ -59,7 +62,7 @@ impl Place {
         let config = self.settings()?;
         let store = node_s3::open(&config).map_err(in_flags)?;
         let key = config.key_file.as_deref().map(ArchiveKey::read).transpose()?;
-        let archive = Archive::new(store, key);
+        let archive = Archive::new(Arc::new(RetryingStore::new(store, outage_warner())), key);
 
         let _listing = terminal::spinner("listing")?;
         match archive.find(self.cluster.as_deref()).await {
@@ -102,6 +105,17 @@ impl Place {
             key_file: self.key_file.clone().or(file.key_file),
             ..ArchiveConfig::default()
         })
+    }
+}
+
+/// Warns once for each outage of the store.
+fn outage_warner() -> impl Fn(Option<&ObjectError>) + Send + Sync {
+    let is_failing = AtomicBool::new(false);
+    move |error: Option<&ObjectError>| {
+        let was_failing = is_failing.swap(error.is_some(), Ordering::Relaxed);
+        if !was_failing && let Some(error) = error {
+            output::warn(format!("retrying a failed request: {}", in_flags(error)));
+        }
     }
 }
 

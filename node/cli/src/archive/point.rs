@@ -6,9 +6,8 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
-use node_core::archive::{Archive, Listing, PointName, Progress, Step};
+use node_core::archive::{Archive, FetchOptions, FormatError, Listing, PointName, Progress, Step};
 use node_core::backup::Manifest;
-use node_core::seams::files::Files;
 use node_core::seams::{Clock, SystemClock};
 use serde_json::json;
 
@@ -28,7 +27,8 @@ pub struct Choice {
     /// newest]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<i64>,
-    /// Also accept an incomplete recovery point. In that case, list the missing data and exit with code 3
+    /// Also accept an incomplete recovery point, and fetch damaged logs up to the damage. In that case, list the
+    /// missing data and exit with code 3
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -87,21 +87,31 @@ pub async fn fetch(
     choice: &Choice,
     folder: &Path,
     topic: Option<&str>,
+    vhost: Option<&str>,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
     let (archive, listing) = choice.open(place).await?;
     let point = choice.among(&listing)?;
 
-    Files::raise();
+    let options = FetchOptions { topic, vhost, cuts_damaged_logs: choice.partial };
     let bar = terminal::spinner("fetching")?;
-    let fetched = Box::pin(archive.fetch(&listing, point, folder, topic, &|progress| show(&bar, progress))).await;
+    let fetched = Box::pin(archive.fetch(&listing, point, folder, options, &|progress| show(&bar, progress))).await;
     drop(bar);
 
+    let manifest = fetched.map_err(|error| match &error {
+        FormatError::Store(_) => in_flags(format!("{error}\nrun the same command again to continue the download")),
+        FormatError::Damaged { object, .. } if !choice.partial && object.ends_with(".pack") => {
+            in_flags(format!("{error}\nto fetch this recovery point with only the damaged logs cut, add --partial"))
+        }
+        _ => in_flags(&error),
+    })?;
     let folder = folder.display();
-    let code = report(format, vec![("backup", folder.to_string())], point, &fetched.map_err(in_flags)?)?;
+    let code = report(format, vec![("backup", folder.to_string())], point, &manifest)?;
     output::note(match topic {
         Some(topic) => {
-            format!("to restore the topic into the running cluster, run `flotilla restore {folder} --topic {topic}`")
+            let vhost = vhost.map(|vhost| format!(" --vhost {vhost}")).unwrap_or_default();
+            let command = format!("flotilla restore {folder} --topic {topic}{vhost}");
+            format!("to restore the topic into the running cluster, run `{command}`")
         }
         None => format!("to create the data directories of a new cluster, run `flotilla restore {folder} restored`"),
     });
@@ -133,5 +143,5 @@ fn report(
     let report = json!({ "cluster_id": manifest.cluster_id, "point": point.to_string(), "time": time,
         "bytes": manifest.bytes(), "left_out": manifest.left_out });
     output::print(format, &report, |_| output::pairs(&lines))?;
-    Ok(if point.is_partial { ExitCode::from(PARTIAL) } else { ExitCode::SUCCESS })
+    Ok(if manifest.left_out.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) })
 }

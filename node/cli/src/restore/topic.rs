@@ -14,7 +14,7 @@ use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
 use model::record::BatchKind;
-use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest};
+use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest, find_topic};
 use node_core::message::{Content, PROPERTIES};
 use node_core::queues::StreamDeclaration;
 use node_core::seams::{Clock, SystemClock};
@@ -74,7 +74,7 @@ struct Restored {
 }
 
 pub async fn run(options: &Options, name: &str) -> anyhow::Result<ExitCode> {
-    let saved = Saved::open(BackupFolder(options.backup.clone()), name)?;
+    let saved = Saved::open(BackupFolder(options.backup.clone()), name, options.vhost.as_deref())?;
     verify(&saved.folder, &saved.manifest, |group| saved.has(group))?;
     let queue = saved.image.queue_of_topic(saved.topic.id);
     if let Some(declaration) = queue.and_then(|queue| StreamDeclaration::of(&saved.image, queue))
@@ -129,21 +129,20 @@ fn warn(saved: &Saved, target: &Target) {
 }
 
 impl Saved {
-    fn open(folder: BackupFolder, name: &str) -> anyhow::Result<Self> {
+    fn open(folder: BackupFolder, name: &str, vhost: Option<&str>) -> anyhow::Result<Self> {
         let manifest = folder.manifest()?;
         verify(&folder, &manifest, |group| group == GroupId::CONTROLLER)?;
         let image = ControllerMachine::restore(folder.controller()?.1).image();
 
-        let queue = image.topology.vhosts.values().find_map(|vhost| vhost.queue(name));
-        let is_stream = queue.is_some_and(|queue| StreamDeclaration::of(&image, queue).is_some());
-        let topic = match (image.any_topic(name), queue.and_then(|queue| image.topic_by_id(queue.topic))) {
-            (Some(topic), _) => topic.clone(),
-            (None, Some(topic)) if is_stream => topic.clone(),
-            (None, Some(topic)) => {
-                bail!("the backup has no topic {name}; the queue of that name is in topic {}", topic.name)
-            }
-            (None, None) => bail!("the backup has no topic {name}; its manifest.json lists all partitions"),
+        let Some(topic) = find_topic(&image, name, vhost)?.cloned() else {
+            bail!("the backup has no topic {name}; its manifest.json lists all partitions");
         };
+        let stream = image.queue_of_topic(topic.id).and_then(|queue| StreamDeclaration::of(&image, queue));
+        ensure!(
+            topic.name == name || stream.is_some(),
+            "the backup has no topic {name}; the queue of that name is in topic {}",
+            topic.name
+        );
         ensure!(!topic.is_internal(), "topic {name} is internal, and can be restored only with the whole cluster");
 
         let saved = Self { folder, manifest, image, topic };
@@ -231,9 +230,7 @@ impl Target {
         let name = &self.name;
         match error {
             Error::Code { code: ErrorCode::TopicAlreadyExists, .. } => anyhow!(
-                "topic {name} exists, and a restore writes only to a new topic: choose another name with --as \
-                 NAME. If the topic is left from an interrupted restore, delete it with `flotilla topic rm \
-                 {name}`"
+                "topic {name} exists, and a restore writes only to a new topic: choose another name with --as NAME"
             ),
             error => anyhow!(error).context(format!("topic {name} cannot be created")),
         }

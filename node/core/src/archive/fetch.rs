@@ -1,5 +1,5 @@
 //! `fetch` joins a point's pieces into an ordinary backup, and `verify` checks them and replays its partitions.
-//! Invariants: a folder is sealed only with every file that was asked for; `verify` writes nothing.
+//! Invariants: a sealed backup has all that was asked for, or names what it lacks; `verify` writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -13,30 +13,38 @@ use raft::backup::{AppliedCopy, Frame};
 use super::error::{ChoiceError, FormatError};
 use super::listing::Listing;
 use super::names::{Name, PointName};
-use super::pieces::{OpenPoint, Others};
-use super::place::{Archive, OnProgress};
+use super::pieces::{Gaps, OpenPoint, Others};
+use super::place::{Archive, OnProgress, Progress, Step};
 use super::point::{PIECE_BYTES_MAX, blocking};
-use crate::backup::{self, BackupFolder, Manifest};
+use crate::backup::{self, Download, LeftOut, Manifest, find_topic};
 
 /// The largest frame, with the rest of the piece that ends it.
 const PENDING_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX + 2 * PIECE_BYTES_MAX;
 
+/// Which part of a point is fetched.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FetchOptions<'a> {
+    /// Only the partitions of this topic or stream are fetched, with the metadata and the shards, which decide its open
+    /// transactions. The manifest names the other files without a size or a checksum.
+    pub topic: Option<&'a str>,
+    pub vhost: Option<&'a str>,
+    /// A log ends before its first damaged piece, and the manifest lists it as left out. Otherwise damage is an error.
+    pub cuts_damaged_logs: bool,
+}
+
 impl Archive {
-    /// Fills a new or empty folder, and leaves it empty after an error. Keeps up to one file open for each partition.
-    ///
-    /// With a `topic`, only its partitions come, with the metadata and the shards, which decide its open transactions.
-    /// The manifest names the other files without a size or a checksum.
+    /// Fills a new or empty directory, or continues in a directory that a failed or interrupted call has left.
     pub async fn fetch(
         &self,
         listing: &Listing,
         point: &PointName,
         folder: &Path,
-        topic: Option<&str>,
+        options: FetchOptions<'_>,
         progress: OnProgress<'_>,
     ) -> Result<Manifest, FormatError> {
-        let folder = BackupFolder::create(folder)?;
+        let download = Download::open(folder)?;
         let fetched =
-            async { self.open(listing, point, Others::Skipped, progress).await?.fetch(topic, &folder).await }.await;
+            async { self.open(listing, point, Others::Skipped, progress).await?.fetch(options, download).await }.await;
         self.advise(listing, point, fetched, progress).await
     }
 
@@ -87,18 +95,51 @@ impl Archive {
 }
 
 impl OpenPoint<'_> {
-    async fn fetch(&self, topic: Option<&str>, folder: &BackupFolder) -> Result<Manifest, FormatError> {
-        let groups = match topic {
-            Some(topic) => self.groups_for(topic).await?,
+    async fn fetch(&self, options: FetchOptions<'_>, mut download: Download) -> Result<Manifest, FormatError> {
+        let groups = match options.topic {
+            Some(topic) => self.groups_for(topic, options.vhost).await?,
             None => self.chain.group_ids(),
         };
-        let written = self.write(&groups, folder).await;
-        if written.is_err() {
-            for group in groups {
-                let _first_error_counts = folder.discard_part(group);
+        let skipped = blocking(|| self.begin_download(&groups, &mut download))?;
+        let mut gaps = Gaps { skipped, allows_damage: options.cuts_damaged_logs, damaged: BTreeMap::new() };
+
+        let mut take = |group: GroupId, frames: &[u8]| download.write(group, frames).map_err(FormatError::from);
+        let read = self.read_around(&groups, Others::Skipped, &mut gaps, &mut take).await;
+        let saved = download.save();
+        read?;
+        saved?;
+
+        let mut manifest = self.manifest();
+        for (group, reason) in gaps.damaged {
+            let has_older_copy = blocking(|| download.cut(group))?;
+            if !has_older_copy {
+                manifest.parts.remove(&group);
             }
+            let name = self.chain.groups[&group].name.clone();
+            manifest.left_out.insert(group, LeftOut { name, reason, has_older_copy });
+            manifest.format = Manifest::FORMAT_PARTIAL;
         }
-        written
+        blocking(|| download.seal(&mut manifest))?;
+        Ok(manifest)
+    }
+
+    /// Returns how much of each group the directory already has. The files of an earlier point serve too if this point
+    /// only appends to them, because the same command selects a later point while the cluster is running.
+    fn begin_download(
+        &self,
+        groups: &BTreeSet<GroupId>,
+        download: &mut Download,
+    ) -> Result<BTreeMap<GroupId, u64>, backup::Error> {
+        let ancestry = self.generation.ancestry(self.name);
+        let previous = ancestry.into_iter().find(|name| name.to_string() == download.previous_point());
+        let keeps = |group: GroupId| match previous {
+            Some(previous) if groups.contains(&group) => {
+                previous == self.name || (!previous.is_partial && self.chain.groups[&group].since <= previous.number)
+            }
+            _ => false,
+        };
+        let progress = |done, total| (self.progress)(Progress { step: Step::Frames, done, total });
+        download.begin(self.name.to_string(), keeps, progress)
     }
 
     async fn image(&self) -> Result<Arc<Image>, FormatError> {
@@ -119,12 +160,10 @@ impl OpenPoint<'_> {
         Ok(ControllerMachine::restore(frame.image().map_err(|_| backup::Error::Newer)?).image())
     }
 
-    /// What `restore --topic` reads. The name is that of a topic, or else that of a stream or a queue.
-    async fn groups_for(&self, name: &str) -> Result<BTreeSet<GroupId>, FormatError> {
+    /// What `restore --topic` reads.
+    async fn groups_for(&self, name: &str, vhost: Option<&str>) -> Result<BTreeSet<GroupId>, FormatError> {
         let image = self.image().await?;
-        let queue = image.topology.vhosts.values().find_map(|vhost| vhost.queue(name));
-        let topic = image.any_topic(name).or_else(|| image.topic_by_id(queue?.topic));
-        let wanted = topic.ok_or_else(|| ChoiceError::NoTopic(name.to_owned()))?.id;
+        let wanted = find_topic(&image, name, vhost)?.ok_or_else(|| ChoiceError::NoTopic(name.to_owned()))?.id;
 
         let mut groups = self.chain.group_ids();
         groups.retain(|group| match image.partition_of_group(*group) {
@@ -132,31 +171,6 @@ impl OpenPoint<'_> {
             None => *group == GroupId::CONTROLLER,
         });
         Ok(groups)
-    }
-
-    async fn write(&self, groups: &BTreeSet<GroupId>, folder: &BackupFolder) -> Result<Manifest, FormatError> {
-        let mut manifest = self.manifest();
-        manifest.parts.values_mut().for_each(|part| part.bytes = 0);
-        let mut files = BTreeMap::new();
-        let mut take = |group: GroupId, frames: &[u8]| -> Result<(), FormatError> {
-            let (mut file, mut bytes) = match files.remove(&group) {
-                Some(open) => open,
-                None => (folder.write_part(group)?, 0),
-            };
-            file.write(frames)?;
-            bytes += frames.len() as u64;
-
-            let copy = &self.chain.groups[&group];
-            if bytes < copy.bytes {
-                files.insert(group, (file, bytes));
-            } else {
-                manifest.parts.insert(group, file.finish(&copy.name)?);
-            }
-            Ok(())
-        };
-        self.read(groups, Others::Skipped, &mut take).await?;
-        blocking(|| folder.seal(&manifest))?;
-        Ok(manifest)
     }
 
     async fn replay(&self) -> Result<Manifest, FormatError> {

@@ -10,7 +10,7 @@ use model::GroupId;
 use tokio::sync::Mutex;
 
 use super::chain::{Chain, REQUESTS_MAX, ReadPoint, generation_of};
-use super::error::{CHANGED, FormatError};
+use super::error::{CHANGED, FormatError, MISSING};
 use super::in_flight::InFlight;
 use super::listing::{Generation, Listing};
 use super::names::{GenerationName, PointName};
@@ -29,11 +29,11 @@ pub type OnFrames<'a> = &'a mut (dyn FnMut(GroupId, &[u8]) -> Result<(), FormatE
 /// A point whose chain has been read.
 pub(super) struct OpenPoint<'a> {
     archive: &'a Archive,
-    generation: &'a Generation,
+    pub generation: &'a Generation,
     pub name: &'a PointName,
     /// Has the unconfirmed frames as those of one more point.
     pub chain: Chain,
-    progress: OnProgress<'a>,
+    pub progress: OnProgress<'a>,
 }
 
 /// Which pieces are read besides those that are wanted.
@@ -43,12 +43,37 @@ pub(super) enum Others {
     Checked,
 }
 
+/// The pieces of wanted groups that a read does not deliver.
+#[derive(Default)]
+pub(super) struct Gaps {
+    /// The bytes at the start of each group that the reader already has, in whole pieces. The read counts them down.
+    pub skipped: BTreeMap<GroupId, u64>,
+    /// A damaged piece ends only its group, unless that is the controller.
+    pub allows_damage: bool,
+    /// The groups that damage has ended, each with the reason.
+    pub damaged: BTreeMap<GroupId, String>,
+}
+
+impl Gaps {
+    /// Whether the next piece of its group needs no download.
+    fn skips(&mut self, next: &GroupPiece) -> bool {
+        match self.skipped.get_mut(&next.group) {
+            Some(bytes) if *bytes > 0 => {
+                *bytes = bytes.saturating_sub(u64::from(next.piece.bytes));
+                true
+            }
+            _ => self.damaged.contains_key(&next.group),
+        }
+    }
+}
+
 struct Request {
     pack: String,
     /// The id of the pack's point.
     point: u64,
     range: Range<u64>,
     pieces: Vec<GroupPiece>,
+    is_missing: bool,
 }
 
 struct GroupPiece {
@@ -107,17 +132,28 @@ impl OpenPoint<'_> {
         }
     }
 
-    /// Reads the points a second time, since all their pieces would not fit into memory.
     pub async fn read(
         &self,
         groups: &BTreeSet<GroupId>,
         others: Others,
         take: OnFrames<'_>,
     ) -> Result<(), FormatError> {
+        self.read_around(groups, others, &mut Gaps::default(), take).await
+    }
+
+    /// Reads the points a second time, since all their pieces would not fit into memory.
+    pub async fn read_around(
+        &self,
+        groups: &BTreeSet<GroupId>,
+        others: Others,
+        gaps: &mut Gaps,
+        take: OnFrames<'_>,
+    ) -> Result<(), FormatError> {
         let (names, total) = self.extent(groups, others);
+        let total = total.saturating_sub(gaps.skipped.values().sum());
         let mut done = 0;
-        let mut deliver = |request: Request| -> Result<(), FormatError> {
-            done += blocking(|| self.unpack(&request, &mut *take))?;
+        let mut deliver = |request: Request, gaps: &mut Gaps| -> Result<(), FormatError> {
+            done += blocking(|| self.unpack(&request, gaps, &mut *take))?;
             (self.progress)(Progress { step: Step::Frames, done, total });
             Ok(())
         };
@@ -127,7 +163,7 @@ impl OpenPoint<'_> {
         for some in names.chunks(REQUESTS_MAX) {
             let mut requests = Vec::new();
             for read in self.archive.read_points(self.generation, some).await {
-                requests.extend(self.requests(&read?, groups, others)?);
+                requests.extend(self.requests(&read?, groups, others, gaps)?);
             }
 
             for request in requests {
@@ -137,12 +173,12 @@ impl OpenPoint<'_> {
                     unsealing.clone(),
                 ));
                 if let Some(downloaded) = downloads.next_above(REQUESTS_MAX - 1).await {
-                    deliver(downloaded?)?;
+                    deliver(downloaded?, gaps)?;
                 }
             }
         }
         while let Some(downloaded) = downloads.next_above(0).await {
-            deliver(downloaded?)?;
+            deliver(downloaded?, gaps)?;
         }
         Ok(())
     }
@@ -164,6 +200,7 @@ impl OpenPoint<'_> {
         read: &ReadPoint<'_>,
         groups: &BTreeSet<GroupId>,
         others: Others,
+        gaps: &mut Gaps,
     ) -> Result<Vec<Request>, FormatError> {
         let number = read.name.number;
         // The unconfirmed frames of an earlier point have no number, and so are in no copy.
@@ -185,6 +222,7 @@ impl OpenPoint<'_> {
         }
         // The pieces of each group were written in their order.
         pieces.sort_by_key(|one| (one.piece.pack, one.piece.offset));
+        pieces.retain(|one| !gaps.skips(one));
 
         let mut requests: Vec<Request> = Vec::new();
         for one in pieces {
@@ -195,8 +233,12 @@ impl OpenPoint<'_> {
                     request.pieces.push(one);
                 }
                 _ => {
-                    let pack = read.pack(self.generation, one.piece.pack as usize)?;
-                    requests.push(Request { pack, point: read.name.id, range, pieces: vec![one] });
+                    let pack = match read.pack(self.generation, one.piece.pack as usize) {
+                        // A pack of the wrong size may still have intact pieces.
+                        Err(FormatError::Damaged { object, .. }) if gaps.allows_damage => object,
+                        pack => pack?,
+                    };
+                    requests.push(Request { pack, point: read.name.id, range, pieces: vec![one], is_missing: false });
                 }
             }
         }
@@ -204,12 +246,19 @@ impl OpenPoint<'_> {
     }
 
     /// Returns the bytes of the frames.
-    fn unpack(&self, request: &Request, take: OnFrames<'_>) -> Result<u64, FormatError> {
+    fn unpack(&self, request: &Request, gaps: &mut Gaps, take: OnFrames<'_>) -> Result<u64, FormatError> {
         let mut unpacked = 0;
         for GroupPiece { group, piece, is_wanted, compressed } in &request.pieces {
             let frames = compressed.as_deref().and_then(|compressed| piece.decompress(compressed));
-            let frames = frames.ok_or_else(|| FormatError::damaged(&request.pack, CHANGED))?;
-            if *is_wanted {
+            let Some(frames) = frames else {
+                let damage = FormatError::damaged(&request.pack, if request.is_missing { MISSING } else { CHANGED });
+                if !gaps.allows_damage || *group == GroupId::CONTROLLER {
+                    return Err(damage);
+                }
+                gaps.damaged.entry(*group).or_insert_with(|| damage.to_string());
+                continue;
+            };
+            if *is_wanted && !gaps.damaged.contains_key(group) {
                 take(*group, &frames)?;
             }
             unpacked += frames.len() as u64;
@@ -226,7 +275,9 @@ impl Request {
         generation: GenerationName,
         unsealing: Arc<Mutex<()>>,
     ) -> Result<Self, FormatError> {
-        let bytes = archive.get(&self.pack, self.range.clone()).await?;
+        let read = archive.get(&self.pack, self.range.clone()).await;
+        self.is_missing = matches!(read, Err(FormatError::Damaged { .. }));
+        let bytes = if self.is_missing { Bytes::new() } else { read? };
         let _unsealing = unsealing.lock().await;
         blocking(|| {
             for GroupPiece { group, piece, compressed, .. } in &mut self.pieces {

@@ -14,10 +14,13 @@ use model::controller::Snapshot;
 use model::coordinator::CoordinatorMachine;
 use raft::backup::{Frame, Replay};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
-const MANIFEST: &str = "manifest.json";
-const SEAL: &str = "manifest.sha256";
+use super::hash::Sha256;
+
+pub(super) const MANIFEST: &str = "manifest.json";
+pub(super) const SEAL: &str = "manifest.sha256";
+/// Exists while `archive fetch` has not completed the directory.
+pub(super) const JOURNAL: &str = "fetch.json";
 /// The root of a new file system has this folder, and is empty all the same.
 const LOST_AND_FOUND: &str = "lost+found";
 const BUFFER_BYTES: usize = 1 << 20;
@@ -28,6 +31,14 @@ pub enum Error {
     NotEmpty(PathBuf),
     #[error("{0} is not a backup, or the backup was interrupted: {SEAL} is missing")]
     Unsealed(PathBuf),
+    #[error("the download into {0} was interrupted or is still running: `flotilla archive fetch` continues it")]
+    Unfinished(PathBuf),
+    #[error("another `flotilla archive fetch` is writing to {0}: wait for it to finish")]
+    InUse(PathBuf),
+    #[error("the name {name} is ambiguous in the backup; choose one of:\n  {}", .choices.join("\n  "))]
+    Ambiguous { name: String, choices: Vec<String> },
+    #[error("the backup has no {name} in virtual host {vhost}; choose one of:\n  {}", .choices.join("\n  "))]
+    OtherVhost { name: String, vhost: String, choices: Vec<String> },
     #[error("the backup is damaged:\n  {}", .0.join("\n  "))]
     Damaged(Vec<String>),
     #[error("a newer Flotilla version created this backup: restore it with that version or a later one")]
@@ -79,7 +90,7 @@ pub struct LeftOut {
     /// Topic and partition, for people.
     pub name: String,
     pub reason: String,
-    /// The backup has a replica that no majority vouched for, so only the newest writes may be missing.
+    /// Only the newest writes may be missing: no majority vouched for the replica, or its log is cut before damage.
     pub has_older_copy: bool,
 }
 
@@ -198,6 +209,7 @@ impl BackupFolder {
     pub fn manifest(&self) -> Result<Manifest, Error> {
         fs::read_dir(&self.0).map_err(Error::at(&self.0))?;
         let seal = match fs::read(self.0.join(SEAL)) {
+            Err(_) if self.0.join(JOURNAL).exists() => return Err(Error::Unfinished(self.0.clone())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(Error::Unsealed(self.0.clone())),
             read => read.map_err(Error::at(&self.0.join(SEAL)))?,
         };
@@ -228,7 +240,7 @@ impl BackupFolder {
         if faults.is_empty() { Ok(()) } else { Err(Error::Damaged(faults)) }
     }
 
-    fn open(&self, group: GroupId) -> io::Result<BufReader<File>> {
+    pub(super) fn open(&self, group: GroupId) -> io::Result<BufReader<File>> {
         Ok(BufReader::with_capacity(BUFFER_BYTES, File::open(self.path_of(group))?))
     }
 

@@ -11,7 +11,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
-use model::controller::topology::{LogKind, topic_name};
+use model::controller::topology::{DEFAULT_VHOST, LogKind};
 use node_core::cluster::ADMIN_ADDRESS_CONFIG;
 use node_core::delivery::LoadStep;
 use node_core::queues::{RestorePlan, RestoreRequest, StreamDeclaration};
@@ -93,6 +93,9 @@ pub async fn run(options: &Options, saved: &Saved, old: StreamDeclaration) -> an
     let time = &saved.manifest.time;
     let left_out = saved.left_out();
     let mut lines = vec![("backup", format!("{} {}, as it was at {time}", old.kind(), old.name))];
+    if vhost != DEFAULT_VHOST {
+        lines.push(("virtual host", vhost.clone()));
+    }
     lines.extend(left_out.values().map(|part| ("missing", part.to_string())));
     let mut report = json!({ "time": time, "topic": plan.topic, "partitions": 1, "configs": configs,
         "expired": expired.as_slice(), "left_out": left_out, "kind": request.stream.kind().key(), "vhost": vhost,
@@ -151,11 +154,9 @@ async fn preview(
             (Ok(plan), _) => return Ok(Some(plan)),
             (Err(_), 404) => OLDER_NODE.to_owned(),
             (Err(error), 401 | 403 | 412) => format!("{error:#}"),
-            (Err(error), 409) if !old.is_strings() => bail!(
-                "{error:#}: choose another name with --as NAME. If the stream is left from an interrupted \
-                 restore, delete it with `flotilla topic rm {}`",
-                topic_name(&request.stream.vhost, &request.stream.name)
-            ),
+            (Err(error), 409) if !old.is_strings() => {
+                bail!("virtual host {}: {error:#}: choose another name with --as NAME", request.stream.vhost)
+            }
             (Err(error), _) => return Err(error.context(format!("{} cannot be created", request.stream.name))),
         },
     };

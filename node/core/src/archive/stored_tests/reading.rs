@@ -1,5 +1,6 @@
 //! Points are written, chosen, joined, fetched and verified.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use model::command::Payload;
@@ -9,7 +10,7 @@ use model::{At, GroupId, NodeId, Out, StoreId, TopicId};
 use raft::backup::Frame;
 
 use super::{A, B, CLUSTER, Place, adds, is_point, noise, pack_of, replaces, unconfirmed};
-use crate::archive::{Archive, ChoiceError, FormatError};
+use crate::archive::{Archive, ChoiceError, FetchOptions, FormatError};
 use crate::backup::{self, BackupFolder, Copied, CopiedGroup, Manifest, Sink};
 use crate::seams::{FolderStore, ObjectStore};
 
@@ -61,7 +62,8 @@ async fn pieces_are_joined_replaced_and_never_built_on_if_unconfirmed() {
         assert_eq!(place.text(point).await, *text);
 
         let folder = tempfile::tempdir().unwrap();
-        let manifest = place.archive.fetch(&listing, point, folder.path(), None, &|_| ()).await.unwrap();
+        let manifest =
+            place.archive.fetch(&listing, point, folder.path(), FetchOptions::default(), &|_| ()).await.unwrap();
         let file = |group: GroupId| std::fs::read_to_string(folder.path().join(format!("{group}.frames"))).unwrap();
         assert_eq!(format!("{} {}", file(A), file(B)), *text);
         assert_eq!(manifest.format == Manifest::FORMAT_PARTIAL, text.contains('?'));
@@ -218,12 +220,15 @@ async fn damage_is_named_with_the_newest_intact_point() {
         }
         let listing = place.list().await;
         let folder = tempfile::tempdir().unwrap();
-        let fetched = place.archive.fetch(&listing, &last, folder.path(), None, &|_| ()).await;
+        let fetched = place.archive.fetch(&listing, &last, folder.path(), FetchOptions::default(), &|_| ()).await;
         for result in [fetched, place.archive.verify(&listing, &last, &|_| ()).await] {
             let Err(FormatError::Damaged { object, intact, .. }) = result else { panic!("{name}: {result:?}") };
             assert_eq!((&object, intact.as_deref()), (&name, Some(&first)));
         }
-        BackupFolder::check_empty(folder.path()).unwrap();
+        match BackupFolder(folder.path().to_owned()).manifest() {
+            Err(backup::Error::Unfinished(_)) => assert!(is_pack),
+            _ => BackupFolder::check_empty(folder.path()).unwrap(),
+        }
         assert_eq!(place.archive.resume(&listing, &last).await.is_ok(), is_pack && fault == 2);
     }
 }
@@ -256,15 +261,80 @@ async fn one_topic_is_fetched_without_the_others_and_is_no_whole_backup() {
 
     let listing = place.list().await;
     let path = tempfile::tempdir().unwrap();
-    let unknown = place.archive.fetch(&listing, &last, path.path(), Some("c"), &|_| ()).await;
+    let only = |topic| FetchOptions { topic: Some(topic), ..FetchOptions::default() };
+    let unknown = place.archive.fetch(&listing, &last, path.path(), only("c"), &|_| ()).await;
     assert!(matches!(unknown, Err(FormatError::Choice(ChoiceError::NoTopic(_)))));
-    place.archive.fetch(&listing, &last, path.path(), Some("a"), &|_| ()).await.unwrap();
+    place.archive.fetch(&listing, &last, path.path(), only("a"), &|_| ()).await.unwrap();
 
     let folder = BackupFolder(path.path().to_owned());
     let manifest = folder.manifest().unwrap();
     folder.verify(&Vec::from_iter(manifest.parts.iter().filter(|(group, _)| **group != B)), &|_| ()).unwrap();
     assert_eq!((manifest.parts[&A].bytes, manifest.parts[&SHARD].bytes), (2, 1));
     assert!(matches!(folder.verify(&Vec::from_iter(&manifest.parts), &|_| ()), Err(backup::Error::NotFetched(_))));
+}
+
+/// The files of a backup, which must be complete and intact.
+fn files_of(path: &Path) -> Vec<Vec<u8>> {
+    let folder = BackupFolder(path.to_owned());
+    let manifest = folder.manifest().unwrap();
+    folder.verify(&Vec::from_iter(&manifest.parts), &|_| ()).unwrap();
+    manifest.parts.keys().map(|group| std::fs::read(path.join(format!("{group}.frames"))).unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_failed_fetch_continues_with_the_files_that_are_intact_and_current() {
+    let place = Place::new();
+    let mut chain = place.begin().await;
+    let first = place.point(&mut chain, 1, vec![replaces(A, "1")]).await;
+    place.point(&mut chain, 2, vec![replaces(B, "x"), replaces(SHARD, "s")]).await;
+    let third = place.point(&mut chain, 3, vec![adds(A, "2")]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path();
+    let options = FetchOptions::default();
+    place.damage(&pack_of(&third), |bytes| bytes[8] ^= 2).await;
+    place.archive.fetch(&place.list().await, &third, path, options, &|_| ()).await.unwrap_err();
+    place.damage(&pack_of(&third), |bytes| bytes[8] ^= 2).await;
+
+    // The first pack cannot be downloaded again, and a power failure has changed two files.
+    place.store.delete(&pack_of(&first)).await.unwrap();
+    std::fs::write(path.join(format!("{A}.frames")), "1???").unwrap();
+    std::fs::write(path.join(format!("{B}.frames")), "?").unwrap();
+    let last = place.point(&mut chain, 4, vec![adds(A, "3"), replaces(SHARD, "t")]).await;
+    place.archive.fetch(&place.list().await, &last, path, options, &|_| ()).await.unwrap();
+    assert_eq!(files_of(path).join(&b' '), b"123 x t");
+
+    let again = place.archive.fetch(&place.list().await, &last, path, options, &|_| ()).await;
+    assert!(matches!(again, Err(FormatError::Folder(backup::Error::NotEmpty(_)))));
+}
+
+#[tokio::test]
+async fn a_partial_fetch_cuts_only_the_damaged_logs_after_their_last_whole_frame() {
+    let log = |entries: u64| Vec::from_iter((0..entries).flat_map(entry));
+    let cases = [
+        ("flipped", vec![log(1), log(3), entry(0)], vec![A]),
+        ("truncated", vec![log(3), log(3)], vec![SHARD]),
+        ("missing", vec![log(1), log(1)], vec![A, B, SHARD]),
+    ];
+    for (fault, files, left_out) in cases {
+        let place = Place::new();
+        let mut chain = place.begin().await;
+        place.point(&mut chain, 1, vec![replaces(A, entry(0)), adds(A, &entry(1)[..9]), replaces(B, entry(0))]).await;
+        let pieces = vec![adds(A, &entry(1)[9..]), adds(B, entry(1)), replaces(SHARD, entry(0))];
+        let pack = pack_of(&place.point(&mut chain, 2, pieces).await);
+        let last = place.point(&mut chain, 3, vec![adds(A, entry(2)), adds(B, entry(2))]).await;
+        match fault {
+            "flipped" => place.damage(&pack, |bytes| bytes[8] ^= 2).await,
+            "truncated" => place.damage(&pack, |bytes| bytes.truncate(bytes.len() - 1)).await,
+            _ => place.store.delete(&pack).await.unwrap(),
+        }
+
+        let folder = tempfile::tempdir().unwrap();
+        let options = FetchOptions { cuts_damaged_logs: true, ..FetchOptions::default() };
+        let manifest = place.archive.fetch(&place.list().await, &last, folder.path(), options, &|_| ()).await.unwrap();
+        assert_eq!(files_of(folder.path()), files, "{fault}");
+        assert_eq!(manifest.format, Manifest::FORMAT_PARTIAL);
+        assert_eq!(Vec::from_iter(manifest.left_out.into_keys()), left_out, "{fault}");
+    }
 }
 
 #[tokio::test]
