@@ -8,7 +8,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-order bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
@@ -147,6 +147,11 @@ bench-faults: $(if $(BINARY),,build)
 bench-disk: $(if $(BINARY),,build)
 	@deploy/bootstrap disk
 	@tests/clients/run --python $(abspath tests/bench-disk/run.py) --binary $(abspath $(PACKED)) $(ARGS)
+
+# The archive and a restore through an S3 proxy that fails, beside rclone. Needs root and 25 GB. ARGS=--help lists the options.
+bench-restore: $(if $(BINARY),,build)
+	@deploy/bootstrap restore
+	@tests/clients/run --python $(abspath tests/bench-restore/recovery.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md.

@@ -127,16 +127,17 @@ class Entries:
                 raise Failed(f"topic {topic} has {end} of {self.acknowledged[topic]} records")
         consumer.close()
 
-    def count_lost(self, counts: dict[int, int]) -> int:
-        """Reads the given number of records from each topic, and counts those that are missing or changed."""
+    def count_lost(self, ends: dict[int, int], starts: dict[int, int] | None = None) -> int:
+        """Reads each topic up to the given offset, and counts the records that are missing or changed."""
+        starts = starts or dict.fromkeys(ends, 0)
         consumer = Consumer(CLIENT | {"group.id": "verify", "enable.auto.commit": False, "fetch.queue.backoff.ms": 10})
-        consumer.assign([TopicPartition(str(topic), 0, 0) for topic in counts])
-        lost = sum(counts.values())
+        consumer.assign([TopicPartition(str(topic), 0, starts[topic]) for topic in ends])
+        lost = sum(ends.values()) - sum(starts.values())
         while lost and (message := consumer.poll(30)) is not None:
             if message.error():
                 raise Failed(f"a fetch failed: {message.error()}")
             topic, offset = int(message.topic()), message.offset()
-            if offset < counts[topic] and message.value() == self.value(topic, offset):
+            if offset < ends[topic] and message.value() == self.value(topic, offset):
                 lost -= 1
         consumer.close()
         return lost

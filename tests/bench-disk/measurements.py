@@ -14,7 +14,7 @@ import clients
 import loads
 import programs
 from loads import Entries
-from nodes import TIMEOUT, address, peer_bytes, running, wait_until
+from nodes import TIMEOUT, address, files, peer_bytes, running, wait_until
 from watch import Failed, sample, watch
 
 MB = 10**6
@@ -226,7 +226,8 @@ def grow(trial: Trial, binary: Path, *settings: str) -> Iterator[Stage]:
                 time.sleep(2)
                 memory.append(nodes.proc("status", "VmRSS") / 1024)
             p99_ms = quantiles(latencies, n=100, method="inclusive")[-1]
-            yield Stage(gigabytes, len(list(nodes.files())), p99_ms, writing_mib, median(memory), median(restarts))
+            file_count = len(list(files(nodes.site.folder)))
+            yield Stage(gigabytes, file_count, p99_ms, writing_mib, median(memory), median(restarts))
 
 
 def growth(trial: Trial) -> Iterator[Figure]:

@@ -39,6 +39,18 @@ def peer_bytes() -> int:
     return sum(map(int, re.findall(r"bytes_(?:acked|received):(\d+)", sockets)))
 
 
+def files(root: Path) -> Iterator[tuple[str, int]]:
+    """The extension and the allocated bytes of every file."""
+    for directory, _, names in os.walk(root):
+        for name in names:
+            with suppress(FileNotFoundError):
+                yield os.path.splitext(name)[1], os.stat(f"{directory}/{name}").st_blocks * 512
+
+
+def allocated_bytes(root: Path) -> int:
+    return sum(size for _, size in files(root))
+
+
 @dataclass
 class Nodes:
     site: Site
@@ -80,20 +92,13 @@ class Nodes:
             process.wait()
         self.site.processes.clear()
 
-    def files(self) -> Iterator[tuple[str, int]]:
-        """The extension and the allocated bytes of every file."""
-        for directory, _, names in os.walk(self.site.folder):
-            for name in names:
-                with suppress(FileNotFoundError):
-                    yield os.path.splitext(name)[1], os.stat(f"{directory}/{name}").st_blocks * 512
-
     def used_bytes(self) -> int:
-        return sum(size for _, size in self.files())
+        return allocated_bytes(self.site.folder)
 
     def data_bytes(self) -> Counter[str]:
         """The bytes in the value log, the blob files and the tables, by extension."""
         sizes: Counter[str] = Counter()
-        for extension, size in self.files():
+        for extension, size in files(self.site.folder):
             if extension in (".values", ".blob", ".sst"):
                 sizes[extension] += size
         return sizes

@@ -7,7 +7,8 @@ import os
 import subprocess
 import sys
 import tempfile
-from dataclasses import asdict
+from collections.abc import Callable, Iterator
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent.parent / "bench-peers"))
@@ -19,13 +20,25 @@ from measurements import NEED_BASELINE, SCENARIOS, Figure, Trial
 SCENARIO_TIMEOUT = 2 * 3600
 
 
-def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
+@dataclass
+class Suite:
+    """The scenarios of `make bench-NAME`, whose table in docs/benchmarks.md has the same name."""
+
+    name: str
+    description: str
+    scenarios: dict[str, Callable[[Trial], Iterator[Figure]]]
+
+
+def parse_options(suite: Suite) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=suite.description)
+    parser.set_defaults(against=None)
     parser.add_argument("--binary", type=Path, default=programs.FLOTILLA, help="the Flotilla executable")
-    parser.add_argument("--against", type=Path, help="the baseline executable; default: the previous release")
-    parser.add_argument("--scenarios", nargs="*", choices=SCENARIOS, default=list(SCENARIOS), help="default: all")
+    if NEED_BASELINE.intersection(suite.scenarios):
+        parser.add_argument("--against", type=Path, help="the baseline executable; default: the previous release")
+    parser.add_argument("--scenarios", nargs="*", choices=suite.scenarios, default=list(suite.scenarios),
+                        help="default: all")
     parser.add_argument("--scale", type=float, default=1, help="a factor up to 1 for the amounts of data")
-    parser.add_argument("--results", type=Path, default=programs.CACHE / "bench-disk/results.jsonl",
+    parser.add_argument("--results", type=Path, default=programs.CACHE / f"bench-{suite.name}/results.jsonl",
                         help="the file to which results are appended; the logs and the data use the same directory")
     parser.add_argument("--write", action="store_true", help="rewrite the table of docs/benchmarks.md from that file")
     # The data directory of a process that runs one scenario inside its namespaces.
@@ -40,7 +53,7 @@ def verdict(figure: Figure) -> str:
     return f"{figure.target}: {'met' if figure.is_met else 'MISSED'}" if figure.target else ""
 
 
-def measure(scenario: str, options: argparse.Namespace) -> bool:
+def measure(suite: Suite, scenario: str, options: argparse.Namespace) -> bool:
     assert os.getpid() == 1, "a scenario needs namespaces of its own"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     version = programs.output(options.binary, "--version")
@@ -51,7 +64,7 @@ def measure(scenario: str, options: argparse.Namespace) -> bool:
     figures: list[Figure] = []
     unfinished = [Figure("Run", "did not finish", "finishes", False)]
     try:
-        for figure in SCENARIOS[scenario](Trial(options.binary, options.against, options.work, options.scale)):
+        for figure in suite.scenarios[scenario](Trial(options.binary, options.against, options.work, options.scale)):
             print(f"  {figure.name}: {figure.value}" + (f" ({verdict(figure)})" if figure.target else ""), flush=True)
             figures.append(figure)
         unfinished.clear()
@@ -70,7 +83,7 @@ def passes(scenario: str, options: argparse.Namespace) -> bool:
     with tempfile.TemporaryDirectory(dir=directory) as work, open(directory / f"{scenario}.log", "w") as log:
         command = ["timeout", "--foreground", "--signal=KILL", str(SCENARIO_TIMEOUT),
                    "unshare", "--mount-proc", "--net", "--pid", "--kill-child",
-                   sys.executable, "-B", __file__, *sys.argv[1:], f"--scenarios={scenario}", f"--work={work}"]
+                   sys.executable, "-B", *sys.argv, f"--scenarios={scenario}", f"--work={work}"]
         if options.against:
             command.append(f"--against={options.against}")
         status = subprocess.call(command, env=os.environ | {"FLOTILLA_CONTEXTS": f"{work}/contexts.toml"}, stderr=log)
@@ -79,12 +92,12 @@ def passes(scenario: str, options: argparse.Namespace) -> bool:
     return status == 0
 
 
-def write_page(file: Path) -> None:
+def write_page(suite: Suite, file: Path) -> None:
     """Writes the table from the latest result of each scenario at its largest scale."""
     results = sorted(map(json.loads, file.read_text().splitlines()), key=lambda result: result["scale"])
     latest = {result["scenario"]: result for result in results}
     rows = []
-    for scenario in SCENARIOS:
+    for scenario in suite.scenarios:
         if scenario not in latest:
             rows.append([f"`{scenario}`", "", "not measured", ""])
             continue
@@ -97,13 +110,13 @@ def write_page(file: Path) -> None:
     machines = "; ".join(sorted({result["machine"] for result in latest.values()}))
     versions = "; ".join(sorted({result["version"] for result in latest.values()}))
     conditions = f"\n- Machine: {machines}\n- Versions: {versions}\n"
-    tables.replace("disk", tables.grid(["Scenario", "Measurement", "Result", "Target"], rows) + conditions)
+    tables.replace(suite.name, tables.grid(["Scenario", "Measurement", "Result", "Target"], rows) + conditions)
 
 
-def main() -> int:
-    options = parse_options()
+def main(suite: Suite) -> int:
+    options = parse_options(suite)
     if options.work:
-        return 0 if measure(options.scenarios[0], options) else 1
+        return 0 if measure(suite, options.scenarios[0], options) else 1
     if options.scenarios and os.geteuid() != 0:
         sys.exit("The benchmark creates namespaces, so it must run as root.")
 
@@ -115,10 +128,10 @@ def main() -> int:
 
     outcomes = [passes(scenario, options) for scenario in options.scenarios]
     if options.write:
-        write_page(options.results)
+        write_page(suite, options.results)
     print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
     return 0 if all(outcomes) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(Suite("disk", __doc__, SCENARIOS)))
