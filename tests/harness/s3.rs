@@ -29,11 +29,7 @@ impl S3Server {
     pub fn with_empty_bucket() -> Self {
         let kind = std::env::var("FLOTILLA_S3").unwrap_or_default();
         assert!(["", "garage", "minio"].contains(&kind.as_str()), "FLOTILLA_S3 is garage or minio, not {kind}");
-        let home = tempfile::Builder::new().prefix("flotilla-s3-").tempdir().expect("a temporary folder");
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(2)));
-        let mut server = Self { is_minio: kind == "minio", address, home, child: None };
-
-        server.write_credentials(KEY_ID, SECRET_KEY);
+        let mut server = Self::stopped(kind == "minio");
         if server.is_minio {
             fs::create_dir_all(server.home.path().join("data").join(BUCKET)).expect("a folder");
             server.start();
@@ -41,6 +37,53 @@ impl S3Server {
             server.found_garage();
         }
         server
+    }
+
+    /// MinIO, with a bucket that protects every object version for three weeks. Garage has no Object Lock.
+    pub fn with_locked_bucket() -> Self {
+        let mut server = Self::stopped(true);
+        server.start();
+
+        let retention = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                         <DefaultRetention><Mode>COMPLIANCE</Mode><Days>21</Days></DefaultRetention>\
+                         </Rule></ObjectLockConfiguration>";
+        server.put_bucket("", &["--header", "x-amz-bucket-object-lock-enabled:true"]);
+        server.put_bucket("?object-lock=", &["--data", retention]);
+        server
+    }
+
+    fn stopped(is_minio: bool) -> Self {
+        let home = tempfile::Builder::new().prefix("flotilla-s3-").tempdir().expect("a temporary folder");
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(2)));
+        let server = Self { is_minio, address, home, child: None };
+        server.write_credentials(KEY_ID, SECRET_KEY);
+        server
+    }
+
+    fn put_bucket(&self, query: &str, options: &[&str]) {
+        let mut curl = self.isolated("curl");
+        curl.args(["--disable", "--fail-with-body", "--request", "PUT"]).args(options);
+        curl.arg("--aws-sigv4").arg(format!("aws:amz:{REGION}:s3")).arg("--user").arg(format!("{KEY_ID}:{SECRET_KEY}"));
+        curl.args(["--header", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]);
+        let output = curl.arg(format!("{}/{BUCKET}{query}", self.endpoint())).output().expect("curl runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// An rclone command whose only remote, `store:`, is this server.
+    pub fn rclone(&self) -> Command {
+        let mut command = self.isolated("rclone");
+        command.args(["--quiet", "--retries=1"]);
+        for (name, value) in [
+            ("TYPE", "s3"),
+            ("PROVIDER", "Minio"),
+            ("ENDPOINT", self.endpoint().as_str()),
+            ("REGION", REGION),
+            ("ACCESS_KEY_ID", KEY_ID),
+            ("SECRET_ACCESS_KEY", SECRET_KEY),
+        ] {
+            command.env(format!("RCLONE_CONFIG_STORE_{name}"), value);
+        }
+        command
     }
 
     fn found_garage(&mut self) {
@@ -69,10 +112,15 @@ impl S3Server {
         garage(&format!("bucket allow --read --write {BUCKET} --key {KEY_ID}"));
     }
 
-    fn command(&self) -> Command {
-        let mut command = Command::new(if self.is_minio { "minio" } else { "garage" });
+    fn isolated(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("HOME", self.home.path()).current_dir(self.home.path()).stdin(Stdio::null());
+        command
+    }
+
+    fn command(&self) -> Command {
+        let mut command = self.isolated(if self.is_minio { "minio" } else { "garage" });
         if self.is_minio {
             command.envs(["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"].map(|name| (name, "off")));
             command.env("MINIO_ROOT_USER", KEY_ID).env("MINIO_ROOT_PASSWORD", SECRET_KEY);

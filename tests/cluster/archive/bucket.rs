@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use harness::s3::{BUCKET, KEY_ID, REGION, S3Server, SECRET_KEY};
 use harness::{Servers, binary, clock, count, http};
 
 use super::{Desk, KEY, POINTS, Store};
-use crate::backup::{ok, run, started};
+use crate::backup::{ok, records, run, started};
 use crate::together;
 
 const WRONG_SECRET: &str = "swordfish";
@@ -84,6 +85,58 @@ fn a_wrong_key_region_bucket_or_clock_is_named_and_no_secret_is_shown() {
 
     fs::write(desk.folder.path().join("key"), WRONG_SECRET.repeat(4)).unwrap();
     refused(&servers, &verify, &["key"]);
+}
+
+/// Follows the recovery procedure of docs/backup.md. MinIO does not require the checksum that Amazon S3 requires.
+#[test]
+#[ignore = "test-long: needs minio and rclone"]
+fn object_lock_preserves_an_archive_whose_objects_are_overwritten_and_deleted() {
+    let _room = together();
+    let store = S3Server::with_locked_bucket();
+    let desk = Desk::new(&store);
+    let source = started(desk.servers(1));
+    ok(&source, "topic create ships", "");
+    ok(&source, "archive on --every 1h", "");
+    for lines in ["ketch\nsloop\n", "yawl\n"] {
+        ok(&source, "topic produce ships", lines);
+        desk.point(&source);
+    }
+    let original = records(&source, "ships");
+    assert_eq!(original.len(), 3);
+    drop(source);
+
+    // The time is rounded down to a second, and must lie between the last upload and the first change.
+    std::thread::sleep(Duration::from_secs(1));
+    let before = String::from_utf8(Command::new("date").args(["-u", "+%FT%TZ"]).output().unwrap().stdout).unwrap();
+
+    let target = started(Servers::new(1, &[]));
+    let remote = store.place().replace("s3://", "store:");
+    let rclone = |line: &str| {
+        let output = store.rclone().args(line.split(' ')).current_dir(target.home.path()).output().unwrap();
+        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    };
+    let objects = || rclone(&format!("lsf --recursive --files-only {remote}")).unwrap();
+
+    fs::write(target.home.path().join("junk"), "junk\n").unwrap();
+    for object in objects().lines() {
+        rclone(&format!("copyto junk {remote}/{object}")).unwrap();
+    }
+    refused(&target, &format!("archive verify {}", desk.place), &["damaged"]);
+    rclone(&format!("delete {remote}")).unwrap();
+    assert_eq!(objects(), "");
+    // Without the lock, this command would delete the earlier versions.
+    let error = rclone(&format!("backend cleanup-hidden {remote}")).unwrap_err();
+    assert!(error.contains("WORM protected"), "{error}");
+
+    rclone(&format!("copy --s3-version-at {} {remote} recovered", before.trim())).unwrap();
+    // The marker can be older than the lock period, so a recovery must not depend on it.
+    fs::remove_file(target.home.path().join("recovered/flotilla-archive.txt")).unwrap();
+    let recovered = format!("recovered --key-file {}", desk.folder.path().join("key").display());
+    ok(&target, &format!("archive verify {recovered}"), "");
+    ok(&target, &format!("archive fetch {recovered} monday"), "");
+    ok(&target, "restore monday --topic ships", "");
+    assert_eq!(records(&target, "ships"), original);
 }
 
 fn refused(servers: &Servers, line: &str, words: &[&str]) {
