@@ -7,15 +7,16 @@
 use std::io;
 
 use model::Out;
+use model::limits::SNAPSHOT_BYTES_MAX;
 use model::partition::{Mark, PartitionMachine};
 use storage::codec;
 
 use super::frame::Frame;
 use super::replay::{AppliedCopy, payload_of};
-use crate::snapshot::checkpoint::encode_snapshot;
+use crate::snapshot::checkpoint::{decode_snapshot, encode_snapshot};
 
-/// Returns the frames of a partition, with a snapshot in place of the first entries if no reader needs them. Calls
-/// `open` twice, because only the end of the log tells what is deleted.
+/// Returns the frames of a partition, with a snapshot in place of the first entries if no reader needs them. Reads
+/// them twice, because only the end of the log tells what is deleted.
 ///
 /// # Errors
 /// The input fails, or is not a partition's log that this build reads.
@@ -29,19 +30,39 @@ pub fn without_deleted<I: Iterator<Item = io::Result<Frame>>>(
     let end = whole.partition()?;
 
     let mut frames = open()?;
-    let has_deleted = end.log_start() > 0 || end.clean().end > 0;
-    let head = if has_deleted { fold_head(&mut frames, end)? } else { Vec::new() };
+    let mut head = Vec::new();
+    if end.clean().missing.is_some()
+        && let Some(snapshot) = frames.next()
+    {
+        head.push(completed_at(snapshot?, end.state().applied_index)?);
+    } else if end.log_start() > 0 || end.clean().end > 0 {
+        match fold_head(&mut frames, end)? {
+            Some(folded) => head = folded,
+            None => frames = open()?,
+        }
+    }
     Ok(head.into_iter().map(Ok).chain(frames))
 }
 
-/// Consumes the frames up to and including the first entry that `end` needs, and returns their replacement.
-fn fold_head(frames: &mut impl Iterator<Item = io::Result<Frame>>, end: &PartitionMachine) -> io::Result<Vec<Frame>> {
-    let Some(mut first) = frames.next().transpose()? else { return Ok(Vec::new()) };
+/// A log that was cut before damage may end before the entry that completes its snapshot. The restored replica would
+/// wait for that entry, and could neither purge nor look up keys. So the snapshot becomes that of a replica that was
+/// copied while catching up, which [`super::Restore`] handles.
+fn completed_at(snapshot: Frame, last: u64) -> io::Result<Frame> {
+    let (_, checkpoint) = decode_snapshot(snapshot.data.clone())?;
+    Ok(Frame { data: encode_snapshot(last.max(snapshot.index + 1), &checkpoint), ..snapshot })
+}
+
+/// Consumes the frames up to and including the first entry that `end` needs, and returns their replacement, if any.
+fn fold_head(
+    frames: &mut impl Iterator<Item = io::Result<Frame>>,
+    end: &PartitionMachine,
+) -> io::Result<Option<Vec<Frame>>> {
+    let Some(first) = frames.next().transpose()? else { return Ok(None) };
     // Only applying an entry tells whether it is needed, and that cannot be undone. So `ahead` tries each entry first.
     let mut ahead = AppliedCopy::default();
     let mut folded = AppliedCopy::default();
     ahead.apply(first.clone())?;
-    folded.apply(first.clone())?;
+    folded.apply(first)?;
 
     let mut needed = None;
     let mut leader_ts = 0;
@@ -62,9 +83,11 @@ fn fold_head(frames: &mut impl Iterator<Item = io::Result<Frame>>, end: &Partiti
 
     let machine = folded.partition()?;
     let Mark { index, term, .. } = Mark::of(machine.state(), leader_ts);
-    if index > first.index {
-        let checkpoint = codec::encode(&machine.checkpoint(leader_ts, &mut Out::default()));
-        first = Frame { is_snapshot: true, term, index, data: encode_snapshot(end.state().applied_index, &checkpoint) };
+    let checkpoint = codec::encode(&machine.checkpoint(leader_ts, &mut Out::default()));
+    // Retention needs the time of a checkpoint, and no replica could receive a larger one.
+    if leader_ts == 0 || checkpoint.len() >= SNAPSHOT_BYTES_MAX {
+        return Ok(None);
     }
-    Ok(std::iter::once(first).chain(needed).collect())
+    let data = encode_snapshot(end.state().applied_index, &checkpoint);
+    Ok(Some(std::iter::once(Frame { is_snapshot: true, term, index, data }).chain(needed).collect()))
 }

@@ -8,6 +8,7 @@ use model::Reply;
 use model::command::{Payload, Tag};
 use model::level::Level;
 use model::machine::AppendReply;
+use model::partition::Write;
 use model::retention::{Rules, Segment};
 use model::stream::{Batch, Command};
 use raft::backup::{Cut, Frame, Restore, without_deleted};
@@ -315,6 +316,7 @@ async fn the_copy_of_a_replica_that_was_catching_up_begins_with_its_checkpoint()
     let (_other, restored) = restored(&bytes, base + 5).await;
     let space = restored.space().unwrap();
     assert!(space.log_start > 0 && space.next_offset == space.log_start + 5, "{space:?}");
+    assert_eq!(restored.partition(|log| log.clean().missing), Some(None), "the replica waits for lost entries");
     assert!(restored.partition(|log| log.place(space.log_start)).flatten().is_some());
 }
 
@@ -334,6 +336,11 @@ async fn a_restore_writes_no_deleted_entry() {
         let space = restored.space().unwrap();
         let entries_kept = if start == 100 { 0 } else { 101 - start as u64 };
         assert_eq!((space.log_start, space.purged), (start, Some(backup.indexes().end() - entries_kept)));
+        let producers = |group: &Group| {
+            let rows = group.partition(|log| log.rows()).unwrap();
+            Vec::from_iter(rows.into_iter().filter(|row| matches!(row, Write::Producer(_))))
+        };
+        assert_eq!(producers(&restored), producers(&group));
         fill(&restored, 100..101).await;
         assert!(restored.partition(|log| log.place(start)).flatten().is_some());
     }

@@ -11,6 +11,8 @@ use super::output;
 const BYTES: &str = "{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left";
 /// How often progress is printed if standard error is not a terminal, as in the log of a job.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// While a transfer is stalled, the estimate of the remaining time grows without limit.
+const ESTIMATE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Columns of the window that standard output goes to; no limit without one.
 pub fn width() -> usize {
@@ -33,23 +35,24 @@ pub fn spinner(label: &str) -> anyhow::Result<ProgressBar> {
     let spinner = ProgressBar::new_spinner().with_style(style).with_message(label.to_owned());
     spinner.enable_steady_tick(Duration::from_millis(200));
     if spinner.is_hidden() {
-        tokio::spawn(print_lines(spinner.downgrade()));
+        tokio::spawn(print_lines(spinner.downgrade(), output::note));
     }
     Ok(spinner.with_finish(ProgressFinish::AndClear))
 }
 
-async fn print_lines(bar: WeakProgressBar) {
+async fn print_lines(bar: WeakProgressBar, mut print: impl FnMut(String)) {
     loop {
         tokio::time::sleep(LINE_INTERVAL).await;
         let Some(bar) = bar.upgrade() else { return };
-        output::note(progress_line(&bar));
+        print(progress_line(&bar, bar.eta()));
     }
 }
 
-fn progress_line(bar: &ProgressBar) -> String {
-    let time = match bar.eta() {
-        left if left.is_zero() => format!("{} elapsed", HumanDuration(bar.elapsed())),
-        left => format!("about {} left", HumanDuration(left)),
+fn progress_line(bar: &ProgressBar, left: Duration) -> String {
+    let time = if left.is_zero() || left > ESTIMATE_MAX {
+        format!("{} elapsed", HumanDuration(bar.elapsed()))
+    } else {
+        format!("about {} left", HumanDuration(left))
     };
     let label = bar.message();
     match bar.length() {
@@ -105,6 +108,29 @@ pub fn wrap(text: &str, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_is_printed_at_intervals_until_the_work_ends() {
+        let bar = ProgressBar::hidden().with_message("listing");
+        let mut lines: Vec<String> = Vec::new();
+        let printing = print_lines(bar.downgrade(), |line| lines.push(line));
+        let work = async move {
+            tokio::time::sleep(LINE_INTERVAL * 5 / 2).await;
+            drop(bar);
+        };
+        futures::future::join(printing, work).await;
+        assert_eq!(lines.len(), 2);
+        assert!(lines[0].starts_with("listing: ") && lines[0].ends_with(" elapsed"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_progress_line_has_the_sizes_and_a_plausible_remaining_time() {
+        let bar = ProgressBar::hidden().with_message("fetching");
+        show_bytes(&bar, 1 << 20, 4 << 20);
+        let sizes = format!("{} of {}", output::bytes(1 << 20), output::bytes(4 << 20));
+        assert_eq!(progress_line(&bar, Duration::from_secs(300)), format!("fetching: {sizes}, about 5 minutes left"));
+        assert!(progress_line(&bar, Duration::MAX).ends_with(" elapsed"));
+    }
 
     #[test]
     fn the_rest_of_a_line_stands_below_its_last_column() {

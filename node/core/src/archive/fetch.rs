@@ -116,6 +116,7 @@ impl OpenPoint<'_> {
                 manifest.parts.remove(&group);
             }
             let name = self.chain.groups[&group].name.clone();
+            let reason = format!("all writes from the damage on are lost: {reason}");
             manifest.left_out.insert(group, LeftOut { name, reason, has_older_copy });
             manifest.format = Manifest::FORMAT_PARTIAL;
         }

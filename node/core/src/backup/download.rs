@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::folder::{BackupFile, BackupFolder, Error, JOURNAL, MANIFEST, Manifest, SEAL, hex};
 use super::hash::Sha256;
 
-const NEXT_JOURNAL: &str = "fetch.json.new";
+const NEXT_JOURNAL: &str = "flotilla-fetch.journal.new";
 /// After the process is killed, about this much is downloaded again.
 const UNSAVED_BYTES_MAX: usize = 32 << 20;
 
@@ -59,16 +59,20 @@ pub(crate) struct Download {
 impl Download {
     /// Takes a directory that is new, empty, or left by an unfinished download.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let (folder, journal) = match fs::read(path.join(JOURNAL)) {
-            Ok(text) => (BackupFolder(path.to_owned()), serde_json::from_slice(&text).unwrap_or_default()),
-            Err(_) => (BackupFolder::create(path)?, Journal::default()),
-        };
+        let is_unfinished = path.join(JOURNAL).exists();
+        let folder = if is_unfinished { BackupFolder(path.to_owned()) } else { BackupFolder::create(path)? };
 
         // Some network file systems cannot lock a directory, which must not prevent a restore.
         let lock = File::open(path).map_err(Error::at(path))?;
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             return Err(Error::InUse(path.to_owned()));
         }
+
+        // Another download may have completed the directory before this one got the lock.
+        let journal: Journal = match fs::read(path.join(JOURNAL)) {
+            Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
+            Err(_) => BackupFolder::check_empty(path).map(|()| Journal::default())?,
+        };
         Ok(Self { folder, journal, files: BTreeMap::new(), unsaved_bytes: 0, _lock: lock })
     }
 

@@ -19,8 +19,9 @@ use super::hash::Sha256;
 
 pub(super) const MANIFEST: &str = "manifest.json";
 pub(super) const SEAL: &str = "manifest.sha256";
-/// Exists while `archive fetch` has not completed the directory.
-pub(super) const JOURNAL: &str = "fetch.json";
+/// Exists while `archive fetch` has not completed the directory. It permits deleting files there, so its name must be
+/// one that no other program uses.
+pub(super) const JOURNAL: &str = "flotilla-fetch.journal";
 /// The root of a new file system has this folder, and is empty all the same.
 const LOST_AND_FOUND: &str = "lost+found";
 const BUFFER_BYTES: usize = 1 << 20;

@@ -308,6 +308,29 @@ async fn a_failed_fetch_continues_with_the_files_that_are_intact_and_current() {
 }
 
 #[tokio::test]
+async fn a_fetch_keeps_nothing_of_a_later_point_or_another_generation_and_spares_other_files() {
+    let place = Place::new();
+    let mut chain = place.begin().await;
+    let earlier = place.point(&mut chain, 1, vec![replaces(A, "1")]).await;
+    place.point(&mut chain, 2, vec![adds(A, "2")]).await;
+    let damaged = place.point(&mut chain, 3, vec![adds(A, "3")]).await;
+    place.damage(&pack_of(&damaged), |bytes| bytes[8] ^= 2).await;
+    let mut other_chain = place.begin().await;
+    let other = place.point(&mut other_chain, 4, vec![replaces(A, "other")]).await;
+    let listing = place.list().await;
+
+    for (point, text) in [(earlier, "1"), (other, "other")] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        place.archive.fetch(&listing, &damaged, path, FetchOptions::default(), &|_| ()).await.unwrap_err();
+        std::fs::write(path.join("notes.frames"), "").unwrap();
+        place.archive.fetch(&listing, &point, path, FetchOptions::default(), &|_| ()).await.unwrap();
+        assert_eq!(files_of(path).concat(), text.as_bytes());
+        assert!(path.join("notes.frames").exists());
+    }
+}
+
+#[tokio::test]
 async fn a_partial_fetch_cuts_only_the_damaged_logs_after_their_last_whole_frame() {
     let log = |entries: u64| Vec::from_iter((0..entries).flat_map(entry));
     let cases = [
