@@ -88,4 +88,7 @@ def rclone_seconds(work: Path, endpoint: str, source: str | Path, target: str | 
     subprocess.run([tool("rclone"), "copy", source, target, "--s3-provider=Minio", f"--s3-endpoint={endpoint}",
                     f"--s3-access-key-id={KEY_ID}", f"--s3-secret-access-key={SECRET_KEY}"],
                    env={"HOME": str(work)}, check=True, timeout=PATIENCE)
+    # `archive fetch` syncs its files before it exits, and rclone does not.
+    if isinstance(target, Path):
+        os.sync()
     return time.monotonic() - began

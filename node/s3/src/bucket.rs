@@ -15,18 +15,21 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::signer::Url;
-use object_store::{BackoffConfig, ObjectMeta, ObjectStoreExt, RetryConfig};
+use object_store::{BackoffConfig, ObjectMeta, ObjectStoreExt, PutPayload, PutResult, RetryConfig};
 
 use crate::answers::is_plain;
 use crate::failure::Failure;
 use crate::transport::Transport;
 
 /// Bridges a lost connection or a busy moment. `RetryingStore` in the core bridges an outage.
+/// The first retry is quick, because the later requests of a transfer wait for it.
 const RETRY: RetryConfig = RetryConfig {
-    backoff: BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: Duration::from_secs(2), base: 2.0 },
+    backoff: BackoffConfig { init_backoff: Duration::from_millis(50), max_backoff: Duration::from_secs(2), base: 6.0 },
     max_retries: 4,
     retry_timeout: Duration::from_secs(45),
 };
+/// The transport observes the progress of an upload in steps of this size.
+const CHUNK_BYTES: usize = 128 << 10;
 const DEFAULT_REGION: &str = "us-east-1";
 /// Beyond the end of any object. MinIO ignores a range whose end does not fit a signed number.
 const RANGE_END_MAX: u64 = 1 << 48;
@@ -34,9 +37,9 @@ const RANGE_END_MAX: u64 = 1 << 48;
 pub struct BucketStore {
     /// Sends the checksum header that Object Lock requires. The value is the hash that the signature needs anyway.
     client: AmazonS3,
-    /// Uploads to a server that rejects the checksum header.
+    /// Uploads to a server that rejects the checksum header or does not need it.
     without_checksum: AmazonS3,
-    rejects_checksum: AtomicBool,
+    sends_checksum: AtomicBool,
     bucket: String,
     /// Empty, or ends with `/`.
     prefix: String,
@@ -79,7 +82,7 @@ impl BucketStore {
         Ok(Self {
             without_checksum: build(builder.with_credentials(client.credentials().clone()))?,
             client,
-            rejects_checksum: AtomicBool::new(false),
+            sends_checksum: AtomicBool::new(true),
             bucket: bucket.to_owned(),
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
         })
@@ -115,14 +118,21 @@ impl BucketStore {
     }
 
     async fn upload(&self, path: Path, bytes: Bytes) -> object_store::Result<()> {
-        if !self.rejects_checksum.load(Ordering::Relaxed) {
-            match put_aside(self.client.clone(), path.clone(), bytes.clone()).await {
-                Err(error) if may_reject_checksum(&error) => {}
-                uploaded => return uploaded,
+        let put = |has_checksum: bool| {
+            let client = if has_checksum { &self.client } else { &self.without_checksum };
+            put_aside(client.clone(), path.clone(), bytes.clone())
+        };
+        let has_checksum = self.sends_checksum.load(Ordering::Relaxed);
+        let needs_checksum = match put(has_checksum).await {
+            // Object Lock requires versioning. Elsewhere, the header only makes the server hash the body a second time.
+            Ok(stored) => has_checksum && stored.version.is_some(),
+            Err(error) if may_concern_checksum(&error) => {
+                put(!has_checksum).await?;
+                !has_checksum
             }
-        }
-        put_aside(self.without_checksum.clone(), path, bytes).await?;
-        self.rejects_checksum.store(true, Ordering::Relaxed);
+            Err(error) => return Err(error),
+        };
+        self.sends_checksum.store(needs_checksum, Ordering::Relaxed);
         Ok(())
     }
 
@@ -189,8 +199,8 @@ impl ObjectStore for BucketStore {
     }
 }
 
-/// S3 has no single error code for an unsupported header.
-fn may_reject_checksum(error: &object_store::Error) -> bool {
+/// S3 has no single error code for an unsupported or missing header.
+fn may_concern_checksum(error: &object_store::Error) -> bool {
     let failure = Failure::of(error);
     matches!(failure.status, Some(400 | 501)) && !failure.is_temporary
 }
@@ -202,8 +212,9 @@ fn has_code(error: &object_store::Error, code: &str) -> bool {
 /// An upload hashes its whole body before it first waits. That step runs on another thread, not on one that serves
 /// clients. The rest stays with the caller, who can drop it.
 #[allow(clippy::disallowed_methods, reason = "this is a seam, which the simulation does not link")]
-async fn put_aside(client: AmazonS3, path: Path, bytes: Bytes) -> object_store::Result<()> {
-    let mut upload = async move { client.put(&path, bytes.into()).await.map(drop) }.boxed();
+async fn put_aside(client: AmazonS3, path: Path, bytes: Bytes) -> object_store::Result<PutResult> {
+    let payload: PutPayload = bytes.chunks(CHUNK_BYTES).map(|chunk| bytes.slice_ref(chunk)).collect();
+    let mut upload = async move { client.put(&path, payload).await }.boxed();
     let begun = tokio::task::spawn_blocking(move || match (&mut upload).now_or_never() {
         Some(result) => std::future::ready(result).boxed(),
         None => upload,

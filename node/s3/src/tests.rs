@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -11,6 +12,7 @@ use node_core::seams::{Listener, Net, ObjectError, ObjectStore, Stream, tls};
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::{Instant, sleep};
 
 use crate::bucket::BucketStore;
 use crate::credentials::login;
@@ -29,6 +31,8 @@ struct Mock {
     requests: Arc<Mutex<Vec<String>>>,
     dialled: Arc<Mutex<Vec<String>>>,
     tls: Option<Arc<tls::Server>>,
+    /// The pause after each 64 KiB of an upload.
+    read_delay: Duration,
 }
 
 impl Net for Mock {
@@ -60,7 +64,11 @@ impl Mock {
                 stream.read_line(&mut head).await.ok().filter(|bytes| *bytes > 0)?;
             }
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok());
-            stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.ok()?;
+            let mut body = vec![0; length.unwrap_or(0)];
+            for chunk in body.chunks_mut(64 << 10) {
+                stream.read_exact(chunk).await.ok()?;
+                sleep(self.read_delay).await;
+            }
             self.requests.lock().push(head.to_lowercase());
 
             let answer = self.answers.lock().pop_front()?;
@@ -193,6 +201,18 @@ async fn a_busy_or_silent_store_is_asked_again_but_not_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_upload_times_out_only_when_it_stops_making_progress() {
+    for (delay_seconds, succeeds, minutes) in [(1, true, 2), (3_600, false, 1)] {
+        let mock = Mock { read_delay: Duration::from_secs(delay_seconds), ..Mock::answering(&[answer("200 OK", "")]) };
+        let began = Instant::now();
+        assert_eq!(mock.store().put("a", vec![0; 8 << 20].into()).await.is_ok(), succeeds);
+        // `object_store` limits its retries by the real clock, so the number of attempts differs from production.
+        let attempts = mock.dialled.lock().len() as u64;
+        assert_eq!(began.elapsed().as_secs() / attempts / 60, minutes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn temporary_failures_are_told_from_permanent_ones() {
     for (response, is_temporary) in [
         (refusal(503, "SlowDown", ""), true),
@@ -222,15 +242,22 @@ async fn a_broken_page_is_requested_again_and_an_endless_listing_fails() {
 }
 
 #[tokio::test]
-async fn uploads_have_a_checksum_header_unless_the_server_rejects_it() {
-    let ok = answer("200 OK", "");
-    let mock = Mock::answering(&[ok.clone(), refusal(501, "NotImplemented", ""), ok.clone(), ok]);
-    let store = mock.store();
-    for _ in 0..3 {
-        store.put("a", Bytes::from_static(b"abc")).await.unwrap();
+async fn uploads_have_a_checksum_header_if_the_bucket_may_need_it() {
+    let plain = answer("200 OK", "");
+    let versioned = answer("200 OK\r\nx-amz-version-id: 1", "");
+    let (unsupported, required) = (refusal(501, "NotImplemented", ""), refusal(400, "InvalidRequest", ""));
+    for (responses, expected) in [
+        ([&versioned, &unsupported, &versioned, &versioned], [true, true, false, false]),
+        ([&plain, &required, &versioned, &versioned], [true, false, true, true]),
+    ] {
+        let mock = Mock::answering(&responses.map(String::clone));
+        let store = mock.store();
+        for _ in 0..3 {
+            store.put("a", Bytes::from_static(b"abc")).await.unwrap();
+        }
+        let has_checksum = |index: usize| mock.request(index).contains("x-amz-checksum-sha256: ungwv48bz+pbqude");
+        assert_eq!([0, 1, 2, 3].map(has_checksum), expected);
     }
-    let has_checksum = |index: usize| mock.request(index).contains("x-amz-checksum-sha256: ungwv48bz+pbqude");
-    assert_eq!([0, 1, 2, 3].map(has_checksum), [true, true, false, false]);
 }
 
 #[tokio::test]

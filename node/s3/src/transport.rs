@@ -3,15 +3,18 @@
 //! Never names more of a URL than its host: the query may hold a role's token.
 
 use std::path::{Path, PathBuf};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::Response;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HOST, HeaderValue, RANGE, USER_AGENT};
 use hyper_util::rt::TokioIo;
@@ -22,6 +25,7 @@ use object_store::client::{
 };
 use object_store::signer::Url;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::answers::{as_range, check_response, plain_page};
 use crate::failure::{CHECK_ENDPOINT, Failure, region_advice};
@@ -29,8 +33,10 @@ use crate::failure::{CHECK_ENDPOINT, Failure, region_advice};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the beginning of an answer, and for each further part.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// An upload gets the time that it takes at this rate, besides.
+/// An upload shows no progress while its send buffers drain, so it also gets the time that they take at this rate.
 const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 32 << 10;
+/// What the send buffers hold on a slow link.
+const BUFFERED_BYTES_MAX: u64 = 1 << 20;
 /// More than the concurrent requests of an upload or a download.
 const IDLE_CONNECTIONS_MAX: usize = 32;
 const ANSWER_BYTES_MAX: usize = 512 << 20;
@@ -53,9 +59,52 @@ pub struct Transport {
 }
 
 struct Connection {
-    sender: SendRequest<HttpRequestBody>,
+    sender: SendRequest<WatchedBody>,
     /// Reads and writes the socket while it is polled.
     driver: Fuse<BoxFuture<'static, ()>>,
+}
+
+impl Connection {
+    /// Waits for the head of the response. Each chunk that the connection accepts restarts the timeout.
+    async fn send(&mut self, address: &str, request: HttpRequest) -> Result<Response<Incoming>, HttpError> {
+        let buffered = (request.body().content_length() as u64).min(BUFFERED_BYTES_MAX);
+        let limit = ANSWER_TIMEOUT + Duration::from_secs(buffered / UPLOAD_BYTES_PER_SECOND_MIN);
+        let progress = Arc::new(Notify::new());
+        let request = request.map(|body| WatchedBody { body, progress: progress.clone() });
+
+        let mut response = pin!(drive(&mut self.driver, self.sender.send_request(request)));
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut response => return result.map_err(|error| broken(address, &error)),
+                advanced = within(limit, address, progress.notified()) => advanced?,
+            }
+        }
+    }
+}
+
+/// A request body that reports when the connection is ready for its next chunk.
+struct WatchedBody {
+    body: HttpRequestBody,
+    progress: Arc<Notify>,
+}
+
+impl Body for WatchedBody {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        self.progress.notify_one();
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
 }
 
 impl Transport {
@@ -129,10 +178,7 @@ impl HttpService for Transport {
         let mut connection = within(CONNECT_TIMEOUT, &address, self.connection(&address, is_encrypted)).await??;
 
         let has_body = request.body().content_length() > 0;
-        let upload = Duration::from_secs(request.body().content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
-        let answer = drive(&mut connection.driver, connection.sender.send_request(request));
-        let answer = within(ANSWER_TIMEOUT + upload, &address, answer).await;
-        let answer = answer.and_then(|answer| answer.map_err(|error| broken(&address, &error)));
+        let answer = connection.send(&address, request).await;
         // The idle connections have probably failed too, and each of them would cost a retry.
         let (mut head, body) = answer.inspect_err(|_| self.idle.lock().clear())?.into_parts();
         if head.status.is_redirection() {

@@ -15,6 +15,7 @@ use super::session::{ArchiverSession, Basis, KeyedChain};
 use super::status;
 use crate::backup::CopyError;
 use crate::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
+use crate::seams::ObjectError::Unavailable;
 use crate::seams::Stop;
 
 /// A node that does not archive asks the others twice in an interval, and at least so often.
@@ -140,7 +141,10 @@ impl ArchiverSession {
 
             // A failed round counts too: only pruning makes room in a full place.
             self.upkeep_due.notify_one();
-            if let Some(error) = error {
+            if matches!(error, Some(CopyError::Sink(FormatError::Store(Unavailable(_))))) {
+                // A round fails before it pauses the cluster while the store is down, so frequent attempts are cheap.
+                archiver.wait(Instant::now(), &|every| every.min(RETRY_DELAY) / 4).await;
+            } else if let Some(error) = error {
                 let intervals_max = if matches!(error, CopyError::Pause { .. }) { BACK_OFF_MAX } else { 1 };
                 let factor = 2_u32.saturating_pow(failures);
                 let delay = |every: Duration| every.min(RETRY_DELAY).saturating_mul(factor).min(every * intervals_max);
@@ -192,7 +196,7 @@ impl ArchiverSession {
         let newest = listing.newest(&|_| resumes).cloned();
         let Some(last) = newest else { return Ok(KeyedChain { chain: archive.begin(&listing), key }) };
 
-        self.archiver.state().generation = Some(last.generation.clone());
+        self.archiver.state().resume(&listing, &last.generation);
         let current = KeyedChain { chain: archive.resume(&listing, &last).await?, key };
         self.head.lock().basis = Basis::Chain(Box::new(current.clone()));
         Ok(current)
