@@ -77,6 +77,7 @@ pub struct Machine {
     pub has_nats: bool,
     pub rack: Option<&'static str>,
     archive: ArchiveConfig,
+    scrub_interval: Option<Duration>,
     seams: Seams,
     /// The peer and storage formats of the next process.
     formats: Formats,
@@ -111,6 +112,7 @@ impl Machine {
             has_nats: false,
             rack: None,
             archive: ArchiveConfig::default(),
+            scrub_interval: None,
             seams,
             formats,
             secrets: ["", ""],
@@ -155,7 +157,7 @@ impl Machine {
     /// Gives the next processes a place for the archive.
     pub fn archive_to(&mut self, objects: &SimObjects) {
         self.archive.to = Some(ArchivePlace::Folder(PathBuf::from("/simulated-archive")));
-        self.archive.scrub_interval = objects.scrub_interval();
+        self.scrub_interval = objects.scrub_interval();
         self.seams.engine = objects.beside(self.seams.engine.clone(), self.node);
     }
 
@@ -166,7 +168,8 @@ impl Machine {
             self.seams.formats = self.formats;
             self.member = true;
             let config = Config { rack: self.rack.map(str::to_owned), ..config(self.node, self.secrets) };
-            let extras = Extras { archive: self.archive.clone(), ..extras(self.has_nats) };
+            let archive = self.archive.clone();
+            let extras = Extras { archive, archive_scrub_interval: self.scrub_interval, ..extras(self.has_nats) };
             self.process = Some(Process::start(config, extras, self.seams.clone()));
         }
         start

@@ -93,6 +93,8 @@ pub struct Extras {
     /// The Kafka listeners beside [`Listeners::kafka`].
     pub kafka_extra: Vec<ExtraListener>,
     pub archive: ArchiveConfig,
+    /// Every object of the archive is read once in this time. `None` means `keep`, and zero disables scrubbing.
+    pub archive_scrub_interval: Option<Duration>,
     pub on_failure: OnFailure,
     pub buffers: resources::BufferScale,
 }

@@ -1,6 +1,7 @@
 //! The rooms of a node together, for the callers that need them all: the node's start, its peers and the admin port.
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::access::Access;
 use crate::archive::Archiver;
@@ -39,14 +40,20 @@ impl Rooms {
         self.reader.stats()
     }
 
-    pub(crate) fn new(base: Arc<Base>, access: Access, archive: ArchiveConfig, stores: Arc<dyn EngineFactory>) -> Self {
+    pub(crate) fn new(
+        base: Arc<Base>,
+        access: Access,
+        archive: ArchiveConfig,
+        scrub_interval: Option<Duration>,
+        stores: Arc<dyn EngineFactory>,
+    ) -> Self {
         let log = Log::new(base.clone(), access.clone());
         let cluster = Cluster::new(base, access.clone());
         let groups = Groups::new(log.clone(), cluster.clone());
         let queues = Queues::new(log.clone(), cluster.clone());
         let keys = Keys::new(queues.clone(), access.clone());
         let backups = Backups::new(cluster.clone());
-        let archiver = Archiver::new(cluster.clone(), backups.clone(), archive, stores);
+        let archiver = Archiver::new(cluster.clone(), backups.clone(), archive, scrub_interval, stores);
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone(), archiver.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
         let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());

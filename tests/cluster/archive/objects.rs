@@ -120,3 +120,22 @@ fn a_restored_cluster_archives_beside_the_old_one_and_prunes_only_its_own_object
     ok(&elsewhere, &format!("archive verify {both} --cluster={old_id}"), "");
     ok(&elsewhere, &format!("archive verify {}", desk.place), "");
 }
+
+#[test]
+fn a_requested_full_backup_depends_on_no_earlier_object() {
+    let _room = together();
+    let store = Folder::new();
+    let desk = Desk::new(&store);
+    let source = started(desk.servers(1));
+    ok(&source, "topic produce ships", "a\n");
+    ok(&source, "archive on --every 1h", "");
+    desk.point(&source);
+    let listing = json(&source, &format!("archive ls {}", desk.place));
+    let old = listing["generations"][0]["name"].as_str().unwrap();
+
+    let status = json(&source, "archive now --full");
+    let point = status["last_point"]["name"].as_str().unwrap();
+    assert!(!point.starts_with(old) && status["full_backup"].is_null(), "{status}");
+    fs::remove_dir_all(store.path().join(old)).unwrap();
+    ok(&source, &format!("archive fetch {} copy --topic ships", desk.place), "");
+}

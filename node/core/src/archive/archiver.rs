@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::damage::KnownDamage;
 use super::histories::Conflict;
+use super::listing::Listing;
 use super::names::GenerationName;
 use super::status::{self, ArchiveStatus, Reports, RoundTicket};
 use crate::access::{AccessError, AccessKind, Caller, Permit, RequiredAccess};
@@ -65,6 +66,7 @@ pub struct Archiver {
     pub(super) cluster: Cluster,
     pub(super) backups: Backups,
     pub(super) config: Arc<ArchiveConfig>,
+    pub(super) scrub_interval: Option<Duration>,
     pub(super) stores: Arc<dyn EngineFactory>,
     pub(super) signals: Arc<Signals>,
     state: Arc<Mutex<State>>,
@@ -127,9 +129,11 @@ impl Archiver {
         cluster: Cluster,
         backups: Backups,
         config: ArchiveConfig,
+        scrub_interval: Option<Duration>,
         stores: Arc<dyn EngineFactory>,
     ) -> Self {
-        Self { cluster, backups, config: Arc::new(config), stores, signals: Arc::default(), state: Arc::default() }
+        let config = Arc::new(config);
+        Self { cluster, backups, config, scrub_interval, stores, signals: Arc::default(), state: Arc::default() }
     }
 
     /// Turns the archive on, or changes it, once every running node with a place has tried that. What is not given
@@ -291,6 +295,15 @@ impl State {
         self.is_renewal_requested = false;
         if self.key_change == KeyChange::Pending {
             self.key_change = KeyChange::Adopted(Instant::now());
+        }
+    }
+
+    /// Takes over `generation`, including any damage that an earlier archiver has left unrepaired.
+    pub fn resume(&mut self, listing: &Listing, generation: &GenerationName) {
+        self.generation = Some(generation.clone());
+        self.damage.add_marked(listing);
+        if self.needs_repair() && self.last_damage.as_ref().is_none_or(|(_, at)| at.elapsed() >= FINDING_SHOWN) {
+            self.last_damage = Some((format!("an object in {generation} is missing or was modified"), Instant::now()));
         }
     }
 

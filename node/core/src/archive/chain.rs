@@ -32,6 +32,8 @@ pub struct Chain {
     pub(super) groups: BTreeMap<GroupId, ChainGroup>,
     /// `last` without its lasting changes.
     pub(super) rest: Point,
+    /// The next copy stores a point even if nothing has changed.
+    pub(super) needs_point: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -64,6 +66,7 @@ impl Chain {
         self.last = Some(name.clone());
         self.link = Some(Parent { name: name.to_string(), sha256 });
         self.rest = point;
+        self.needs_point = false;
     }
 
     pub(super) fn add(&mut self, number: u64, changes: &BTreeMap<GroupId, Change>) {
@@ -115,6 +118,7 @@ impl Archive {
             link: None,
             groups: BTreeMap::new(),
             rest: Point::default(),
+            needs_point: false,
         }
     }
 

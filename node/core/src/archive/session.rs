@@ -1,6 +1,6 @@
 //! A node's time as the archiver: the chain that its rounds extend, and that a renewal replaces.
 //! Invariant: a session begins without a chain, so a node never builds on what it knew before another archived.
-use model::GroupId;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -9,8 +9,11 @@ use super::archiver::Archiver;
 use super::chain::Chain;
 use super::error::FormatError;
 use super::key::ArchiveKey;
+use super::listing::Listing;
 use super::names::{GenerationName, PointName};
 use super::place::Archive;
+
+const DAMAGE_MARKER_TEXT: &[u8] = b"Flotilla found that this recovery point depends on a damaged object.\n";
 
 pub(super) struct ArchiverSession {
     pub archiver: Archiver,
@@ -65,13 +68,8 @@ impl Head {
             && old.chain.generation == generation
         {
             // Readers take the latest point, which must not remain in a generation that is damaged or has an old key.
-            // Copying the metadata again produces a point even in an idle cluster.
             let time_ms = |chain: &Chain| chain.last.as_ref().map(|last| last.time_ms);
-            if time_ms(&old.chain) >= time_ms(&new.chain)
-                && let Some(controller) = new.chain.groups.get_mut(&GroupId::CONTROLLER)
-            {
-                controller.held = None;
-            }
+            new.chain.needs_point = time_ms(&old.chain) >= time_ms(&new.chain);
             self.unread.clone_from(&new.chain.first);
             self.basis = Basis::Chain(Box::new(new));
         }
@@ -103,9 +101,55 @@ impl ArchiverSession {
         archive.check_marker().await?;
         tracing::error!(%error, "the archiver found a damaged or missing object");
 
-        let mut state = self.archiver.state();
-        state.last_damage = Some((format!("{object} {fault}"), Instant::now()));
-        state.damage.add(&listing, object);
+        self.archiver.state().last_damage = Some((format!("{object} {fault}"), Instant::now()));
+        self.archiver.state().damage.add(&listing, object);
+        self.store_damage_markers(archive, &listing).await;
         Ok(())
+    }
+
+    /// Records the known damage for the next archiver. A failure must not prevent the repair, so each pass tries again.
+    pub async fn store_damage_markers(&self, archive: &Archive, listing: &Listing) {
+        let names = self.archiver.state().damage.missing_markers(listing);
+        for name in names {
+            if let Err(error) = archive.store.put(&name, Bytes::from_static(DAMAGE_MARKER_TEXT)).await {
+                tracing::warn!(%error, "cannot record the damage in the archive");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::GroupId;
+
+    use super::*;
+    use crate::backup::{Copied, CopiedGroup, Held, Sink};
+    use crate::seams::MemoryStore;
+
+    const METADATA: Held = Held { index: 5, digest: 7 };
+
+    async fn copy_idle_cluster(archive: &Archive, chain: &Chain, wall_ms: i64) -> Option<KeyedChain> {
+        let groups = [(GroupId::CONTROLLER, CopiedGroup { name: "metadata".to_owned(), held: Some(METADATA) })].into();
+        let copied = Copied { wall_ms, groups, ..Copied::default() };
+        let chain = archive.writer(chain).unwrap().store(&copied).await.unwrap()?;
+        Some(KeyedChain { chain, key: None })
+    }
+
+    #[tokio::test]
+    async fn a_switch_stores_one_newer_point_and_keeps_the_position_of_the_metadata() {
+        let archive = Archive::new(Arc::new(MemoryStore::default()), None);
+        archive.mark().await.unwrap();
+        let listing = archive.list("c").await.unwrap();
+        let old = copy_idle_cluster(&archive, &archive.begin(&listing), 20).await.unwrap();
+        let new = copy_idle_cluster(&archive, &archive.begin(&listing), 10).await.unwrap();
+        let replacement = Some((old.chain.generation.clone(), new));
+        let mut head = Head { basis: Basis::Chain(Box::new(old)), replacement, unread: None };
+
+        let Basis::Chain(next) = head.next_basis() else { panic!("the switch lost the chain") };
+        assert_eq!(archive.writer(&next.chain).unwrap().held()[&GroupId::CONTROLLER], METADATA);
+        let switched = copy_idle_cluster(&archive, &next.chain, 30).await.unwrap();
+        assert!(copy_idle_cluster(&archive, &switched.chain, 40).await.is_none());
     }
 }

@@ -94,7 +94,7 @@ impl Upkeep {
     }
 
     fn scrub_interval(&self) -> Option<Duration> {
-        let interval = self.session.archiver.config.scrub_interval.unwrap_or_else(|| self.keep());
+        let interval = self.session.archiver.scrub_interval.unwrap_or_else(|| self.keep());
         (!interval.is_zero()).then_some(interval)
     }
 
@@ -112,6 +112,8 @@ impl Upkeep {
         let archive = &current.as_ref().map_or_else(|| archive.clone(), |current| current.unlock(archive));
         let listing = archive.list(&archiver.cluster.cluster_id()).await?;
         self.ages.follow(listing.points(), archiver.cluster.clock().wall_ms(), archiver.settings().keep_ms);
+
+        session.store_damage_markers(archive, &listing).await;
 
         // Pruning precedes the renewal, since a full place takes no new generation.
         let mut result = self.prune(archive, &listing).await;
@@ -150,6 +152,7 @@ impl Upkeep {
                     self.session.note_damage(archive, &error).await?;
                     // A store that damages every full copy must not be filled with them.
                     self.renewal.back_off(archiver.every(), DAY);
+                    archiver.state().renewal_error = Some(error.to_string());
                 }
                 Err(error) => return Err(error),
             }

@@ -133,7 +133,7 @@ impl PointWriter {
     /// chain stays valid, and its next point makes a branch.
     pub async fn store(mut self, copied: &Copied) -> Result<Option<Chain>, FormatError> {
         self.describe(copied);
-        if !self.is_new() {
+        if !self.is_new() && !self.chain.needs_point {
             let checked = self.check_chain().await;
             self.abandon().await;
             return checked.map(|()| None);

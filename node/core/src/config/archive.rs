@@ -4,7 +4,6 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::time::Duration;
 
 use super::error::{ArchivePlaceError, NO_PASSWORD, SettingError};
 use super::units::{Raw, Setting};
@@ -27,8 +26,6 @@ pub struct ArchiveConfig {
     pub plain: bool,
     /// 0 is no limit.
     pub bytes_per_second: u64,
-    /// Every stored object is read once in this time. `None` means `keep`, and zero disables scrubbing.
-    pub scrub_interval: Option<Duration>,
 }
 
 impl ArchiveConfig {

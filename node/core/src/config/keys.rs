@@ -200,7 +200,7 @@ keys! {
     "archive.region" archive.region: "Region of the S3 bucket.";
     "archive.credentials_file" archive.credentials_file:
         "File that contains the S3 access key, in the format of ~/.aws/credentials. The file is read again for each \
-         recovery point.";
+         request.";
     "archive.role" archive.role: "Get S3 credentials from the cloud role of the machine or pod.";
     "archive.ca" archive.ca: "PEM file with the CA of the S3 server.";
     "archive.key_file" archive.key_file:
@@ -211,7 +211,7 @@ keys! {
     "archive.bytes_per_second" archive.bytes_per_second as ByteSize:
         "Maximum rate of writes to and reads from the archive location. A new full backup or a verification uses half \
          of it, so it must exceed twice the rate at which clients write. 0 means no limit.";
-    "archive.scrub_interval" archive.scrub_interval:
+    "archive.scrub_interval" archive_scrub_interval:
         "Time in which the archiver downloads every object of the archive once to detect damage. If empty, the \
          archive's retention time (--keep) is used. 0s disables scrubbing.";
     "log.format" log_format: "Log format: human or json.";

@@ -3,6 +3,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::kafka_extra::KafkaExtra;
 use super::resources::Resources;
@@ -22,6 +23,7 @@ pub struct Settings {
     pub nats: Nats,
     pub kafka_extra: KafkaExtra,
     pub archive: ArchiveConfig,
+    pub archive_scrub_interval: Option<Duration>,
     pub on_failure: OnFailure,
     /// Files that hold `cluster.secret` and `admin.token`.
     pub secret_file: Option<PathBuf>,
@@ -64,6 +66,7 @@ impl Default for Settings {
             nats: Nats::default(),
             kafka_extra: KafkaExtra::default(),
             archive: ArchiveConfig::default(),
+            archive_scrub_interval: None,
             on_failure: OnFailure::default(),
             secret_file: None,
             token_file: None,
@@ -93,6 +96,7 @@ impl Settings {
             nats: self.nats.clone(),
             kafka_extra: self.kafka_extra.listeners(),
             archive: self.archive.clone(),
+            archive_scrub_interval: self.archive_scrub_interval,
             on_failure: self.on_failure,
             buffers: self.resources.buffers,
         }

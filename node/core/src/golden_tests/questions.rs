@@ -10,7 +10,9 @@ use raft::StateDigest;
 
 use super::queues::stats;
 use super::{check, pin, variants};
-use crate::rpc::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, GoodRound, RoundCount, StoredPoint};
+use crate::rpc::archive::{
+    ArchiveQuestion, ArchiverReport, CopyProgress, FullBackup, GoodRound, RoundCount, StoredPoint,
+};
 use crate::rpc::backups::{BackupAnswer, BackupStep, Frames};
 use crate::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport};
@@ -68,7 +70,8 @@ fn questions() {
             ShareGroup: Question::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
             Archiver: Question::Archiver(Named(ArchiveQuestion::State)),
                 Question::Archiver(Named(ArchiveQuestion::Probe { marks: true })),
-                Question::Archiver(Named(ArchiveQuestion::BeginRound));
+                Question::Archiver(Named(ArchiveQuestion::BeginRound)),
+                Question::Archiver(Named(ArchiveQuestion::BeginGeneration));
             Backup: Question::Backup(1 << 40, Named(BackupStep::Resume));
             DiskContents: Question::DiskContents;
             TenantSizes: Question::TenantSizes;
@@ -116,12 +119,17 @@ fn answers() {
             Strings: Answered::Strings(Report(strings));
             Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
             ShareGroup: Answered::ShareGroup(Report(Ok(share))), Answered::ShareGroup(Report(Err(Code::NonEmptyGroup)));
-            Archiver: Answered::Archiver(Report(archiver()));
+            Archiver: Answered::Archiver(Report(archiver())), Answered::Archiver(Report(repairing_archiver()));
             Backup: Answered::Backup(Report(BackupAnswer::Done));
             Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
             DiskContents: Answered::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
         });
     });
+}
+
+fn repairing_archiver() -> ArchiverReport {
+    let repair = FullBackup { is_repair: true, restorable_age_ms: Some(300), error: Some("full".to_owned()) };
+    ArchiverReport { full_backup: Some(repair), warnings: vec!["retrying".to_owned()], ..archiver() }
 }
 
 fn archiver() -> ArchiverReport {

@@ -14,6 +14,7 @@ use super::tests::{WAIT_TIMEOUT, start_with, use_until_it_serves};
 use super::*;
 use crate::access::{Caller, Permit};
 use crate::archive::{Archive, ArchiveKey, ArchiveStatus, ArchiverError, Generation, RoundState};
+use crate::backup::{Copied, CopiedGroup, Held, Piece, Sink};
 use crate::config::{ArchiveConfig, Storage};
 use crate::seams::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
@@ -26,7 +27,7 @@ struct World {
     disk: SimDisk,
     objects: MemoryStore,
     began: Instant,
-    config: ArchiveConfig,
+    extras: Extras,
     faults: Arc<parking_lot::Mutex<Faults>>,
 }
 
@@ -54,7 +55,8 @@ fn after<'a, T: 'a>(delay: Duration, request: ObjectFuture<'a, T>) -> ObjectFutu
 impl ObjectStore for World {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> ObjectFuture<'a, ()> {
         let mut faults = self.faults.lock();
-        let is_pack = name.ends_with(".pack");
+        let is_damage_marker = name.ends_with("-4294967295.pack");
+        let is_pack = name.ends_with(".pack") && !is_damage_marker;
         if is_pack && let Some(refused) = &mut faults.refused_packs {
             *refused += 1;
             return Box::pin(std::future::ready(Err(ObjectError::Failed("full".to_owned()))));
@@ -116,18 +118,18 @@ struct Scene {
 
 impl Scene {
     async fn new() -> Self {
-        Self::with(ArchiveConfig::default()).await
+        Self::with(Extras::default()).await
     }
 
-    async fn with(config: ArchiveConfig) -> Self {
+    async fn with(extras: Extras) -> Self {
         let objects = MemoryStore::default();
         let began = Instant::now();
-        Self::start(World { disk: SimDisk::new(1), objects, began, config, faults: Arc::default() }).await
+        Self::start(World { disk: SimDisk::new(1), objects, began, extras, faults: Arc::default() }).await
     }
 
     /// The archive has two points, and its generation does not expire.
-    async fn lasting(config: ArchiveConfig) -> Self {
-        let scene = Self::with(config).await;
+    async fn lasting(extras: Extras) -> Self {
+        let scene = Self::with(extras).await;
         scene.node.rooms.archiver.on(&Caller::owner(), Some(EVERY), None).await.unwrap();
         scene.now().await;
         scene.change(1).await;
@@ -135,8 +137,8 @@ impl Scene {
     }
 
     async fn start(world: World) -> Self {
-        let archive = ArchiveConfig { to: "s3://bucket".parse().ok(), ..world.config.clone() };
-        let extras = Extras { archive, ..Extras::default() };
+        let mut extras = world.extras.clone();
+        extras.archive.to = "s3://bucket".parse().ok();
         let node = start_with(Arc::new(world.clone()), Arc::new(world.clone()), extras).await;
         timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
         Self { world, node }
@@ -213,7 +215,7 @@ impl Scene {
     }
 
     async fn newest_point_verifies(&self) -> bool {
-        let key = self.world.config.key_file.as_deref().map(|path| ArchiveKey::read(path).unwrap());
+        let key = self.world.extras.archive.key_file.as_deref().map(|path| ArchiveKey::read(path).unwrap());
         let archive = Archive::new(Arc::new(self.world.objects.clone()), key);
         let listing = archive.find(None).await.unwrap();
         archive.verify(&listing, listing.choose(None, false).unwrap(), &|_| ()).await.is_ok()
@@ -381,7 +383,7 @@ async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_t
 
 #[tokio::test(start_paused = true)]
 async fn scrubbing_repairs_a_flipped_bit_and_a_failed_read_is_not_damage() {
-    let scene = Scene::lasting(ArchiveConfig { scrub_interval: Some(KEEP), ..ArchiveConfig::default() }).await;
+    let scene = Scene::lasting(Extras { archive_scrub_interval: Some(KEEP), ..Extras::default() }).await;
     scene.world.faults.lock().forbids_reading_packs = true;
     let pack = scene.corrupt_new_point().await;
     sleep(KEEP + 3 * EVERY / 2).await;
@@ -400,7 +402,7 @@ async fn scrubbing_repairs_a_flipped_bit_and_a_failed_read_is_not_damage() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_archiver_scrubs_the_newest_objects_immediately() {
-    let scene = Scene::lasting(ArchiveConfig::default()).await;
+    let scene = Scene::lasting(Extras::default()).await;
     scene.corrupt_new_point().await;
     scene.node.stop().await;
 
@@ -411,7 +413,7 @@ async fn a_restarted_archiver_scrubs_the_newest_objects_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn points_stay_in_the_old_generation_until_a_requested_one_has_caught_up() {
-    let scene = Scene::lasting(ArchiveConfig::default()).await;
+    let scene = Scene::lasting(Extras::default()).await;
     let old = scene.generations().await[0].name.to_string();
     sleep(2 * EVERY).await;
     scene.world.faults.lock().slow_packs = 1;
@@ -435,8 +437,8 @@ async fn points_stay_in_the_old_generation_until_a_requested_one_has_caught_up()
 async fn an_overwritten_key_file_is_reported_and_does_not_pause_the_points() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "a".repeat(32)).unwrap();
-    let config = ArchiveConfig { key_file: Some(file.path().to_owned()), ..ArchiveConfig::default() };
-    let scene = Scene::lasting(config).await;
+    let archive = ArchiveConfig { key_file: Some(file.path().to_owned()), ..ArchiveConfig::default() };
+    let scene = Scene::lasting(Extras { archive, ..Extras::default() }).await;
     sleep(2 * EVERY).await;
     scene.world.faults.lock().slow_packs = 1;
     std::fs::write(file.path(), "b".repeat(32)).unwrap();
@@ -448,4 +450,55 @@ async fn an_overwritten_key_file_is_reported_and_does_not_pause_the_points() {
     let status = scene.until(3 * EVERY, |status| status.full_backup.is_none()).await;
     assert!(status.warnings[0].contains("archive.key_file has changed"), "{status:?}");
     assert!(scene.newest_point_verifies().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unrepaired_damage_is_reported_and_repaired_after_a_restart_without_scrubbing() {
+    let mut scene = Scene::lasting(Extras { archive_scrub_interval: Some(KEEP), ..Extras::default() }).await;
+    scene.corrupt_new_point().await;
+    scene.world.faults.lock().refused_packs = Some(0);
+    scene.until(2 * KEEP, |status| status.damage.is_some()).await;
+    sleep(KEEP).await;
+    scene.node.stop().await;
+
+    scene.world.extras.archive_scrub_interval = Some(Duration::ZERO);
+    let scene = Scene::start(scene.world).await;
+    let status = scene.now().await;
+    assert!(status.damage.is_some() && status.age_ms > Some(KEEP.as_millis() as u64), "{status:?}");
+
+    scene.world.faults.lock().refused_packs = None;
+    scene.until(KEEP, |status| status.full_backup.is_none()).await;
+    assert!(scene.newest_point_verifies().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conflicting_history_is_reported_and_stops_pruning_until_it_is_deleted() {
+    let scene = Scene::archiving().await;
+    let archive = Archive::new(Arc::new(scene.world.objects.clone()), None);
+    let next_writer = async || {
+        let listing = archive.find(None).await.unwrap();
+        let chain = archive.resume(&listing, listing.choose(None, true).unwrap()).await.unwrap();
+        archive.writer(&chain).unwrap()
+    };
+
+    // A second cluster continues from the same point, and reaches the same indexes with other contents.
+    let mut writer = next_writer().await;
+    scene.change(2).await;
+    let mut copied = Copied { wall_ms: scene.world.wall_ms(), ..Copied::default() };
+    for (group, held) in next_writer().await.held() {
+        writer.write(Piece { group, frames: "other".into(), replaces: true, is_lasting: true }).await.unwrap();
+        let held = Some(Held { digest: !held.digest, ..held });
+        copied.groups.insert(group, CopiedGroup { name: "other".to_owned(), held });
+    }
+    let foreign = writer.store(&copied).await.unwrap().unwrap().last.unwrap();
+
+    sleep(4 * KEEP).await;
+    let status = scene.status().await;
+    assert!(status.warnings.concat().contains("conflicting histories") && !status.is_stale, "{status:?}");
+    assert!(scene.generations().await[0].points.contains(&foreign));
+
+    scene.delete(&foreign.to_string()).await;
+    sleep(2 * EVERY).await;
+    assert!(scene.status().await.warnings.is_empty());
+    assert!(archive.find(None).await.unwrap().points().all(|point| point.generation != foreign.generation));
 }

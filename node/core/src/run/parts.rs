@@ -141,7 +141,7 @@ pub(super) fn build_rooms(
     let mut security = extras.security;
     security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?)?;
-    let rooms = Rooms::new(base, access, extras.archive, seams.engine.clone());
+    let rooms = Rooms::new(base, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
 
     let bootstrap =
         Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);
