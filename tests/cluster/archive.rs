@@ -3,6 +3,7 @@
 
 mod bucket;
 mod faults;
+mod histories;
 mod objects;
 
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! S28: the points of a single cluster never count as conflicting histories, even with two archivers, jumping clocks,
-//! a generation that is catching up, or a corrupted object. A conflict would stop pruning and unattended restores.
+//! S28: the points of a single cluster never prove a conflict of histories, even with two archivers, jumping clocks,
+//! a generation that is catching up, or a corrupted object. A conflict would stop pruning until an operator acts.
 
 use node_core::archive::Archive;
 

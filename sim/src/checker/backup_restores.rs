@@ -2,19 +2,24 @@
 //! acknowledged before the backup began. Any other, such as the last survivor's, has every committed entry that the
 //! disk of its node had synced by then, whether or not the node knew of the commit.
 //! A group that is incomplete in a partial point must have the committed entries that the archive had already stored.
+//! As in a real restore, a partition's deleted entries are left out. That must not change its range of offsets.
 
 use std::collections::BTreeMap;
+use std::io::{self, Cursor};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::ensure;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use model::command::{Payload, Tag};
 use model::coordinator::CoordinatorMachine;
+use model::partition::PartitionMachine;
 use model::retention::Segment;
 use model::{GroupId, NodeId, ReplicaId};
 use node_core::backup::ChosenReplica;
-use raft::backup::{Frame, Progress, Restore};
+use raft::backup::{Frame, Progress, Replay, Restore, without_deleted};
 use raft::{Group, Kind, Lane, RaftGroups, Transport, TransportError};
 use storage::engine::sim::SimDisk;
 
@@ -114,13 +119,13 @@ impl BackupRestores {
         let disk = SimDisk::new(0);
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
-        let started = runtime.block_on(restore_and_start(&disk, group, expected.kind, &copy.bytes));
+        let started = runtime.block_on(restore_and_start(&disk, expected.kind, copy));
         let fault = match &started {
             Err(error) => Some(format!("cannot be restored: {error:#}")),
             Ok(Started { applied, .. }) if *applied < due => {
                 Some(format!("ends with entry {applied}, and lacks entry {due}"))
             }
-            Ok(_) => first_changed(&disk, group, due, log).map(|index| format!("has another entry {index}")),
+            Ok(_) => first_changed(&disk, copy, due, log).map(|index| format!("has another entry {index}")),
         };
 
         if matches!(source, CopySource::Replica(_)) {
@@ -133,8 +138,12 @@ impl BackupRestores {
     }
 }
 
-fn last_index(mut bytes: &[u8]) -> u64 {
-    std::iter::from_fn(|| Frame::read(&mut bytes).ok().flatten()).last().map_or(0, |frame| frame.index)
+fn frames(mut bytes: &[u8]) -> impl Iterator<Item = io::Result<Frame>> {
+    std::iter::from_fn(move || Frame::read(&mut bytes).transpose())
+}
+
+fn last_index(bytes: &[u8]) -> u64 {
+    frames(bytes).map_while(Result::ok).last().map_or(0, |frame| frame.index)
 }
 
 /// The last committed entry that the disk of a replica holds durably.
@@ -149,12 +158,17 @@ fn last_synced(group: &Group, disks: &Disks, log: &CommittedStays) -> Option<u64
     found.map(|(index, _)| index)
 }
 
-/// The first entry up to `due` that `disk` holds and that is not the committed one. A restore replaces memberships.
-fn first_changed(disk: &SimDisk, group: GroupId, due: u64, log: &CommittedStays) -> Option<u64> {
+/// The first entry up to `due` that is not the committed one. An entry that the restore has left out is read from
+/// `copy`. A restore replaces memberships.
+fn first_changed(disk: &SimDisk, copy: &GroupCopy, due: u64, log: &CommittedStays) -> Option<u64> {
+    let group = copy.group;
+    let entries = frames(&copy.bytes).map_while(Result::ok).filter(|frame| !frame.is_snapshot);
+    let mut copied: BTreeMap<_, _> = entries.map(|frame| (frame.index, (frame.term, frame.data))).collect();
     for (index, committed) in log.entries(group).take_while(|(index, _)| *index <= due) {
         let header = Payload::from_bytes(committed.1.clone()).ok().and_then(|payload| payload.header().ok());
         let is_membership = header.is_some_and(|header| header.tag == Tag::Membership);
-        if !is_membership && disk.durable(group, index).is_some_and(|held| held != *committed) {
+        let held = disk.durable(group, index).or_else(|| copied.remove(&index));
+        if !is_membership && held.is_some_and(|held| held != *committed) {
             return Some(index);
         }
     }
@@ -167,7 +181,20 @@ struct Started {
     shard: Option<CoordinatorMachine>,
 }
 
-async fn restore_and_start(disk: &SimDisk, group: GroupId, kind: Kind, mut bytes: &[u8]) -> anyhow::Result<Started> {
+async fn restore_and_start(disk: &SimDisk, kind: Kind, copy: &GroupCopy) -> anyhow::Result<Started> {
+    let group = copy.group;
+    let copied = frames(&copy.bytes).collect::<io::Result<Vec<Frame>>>()?;
+    for (before, frame) in copied.iter().zip(copied.iter().skip(1)) {
+        ensure!(frame.is_snapshot || frame.index == before.index + 1, "the log entries have a gap");
+    }
+    let copied_count = copied.len();
+    let kept = if kind == Kind::Partition {
+        without_deleted(|| Ok(frames(&copy.bytes)))?.collect::<io::Result<Vec<Frame>>>()?
+    } else {
+        copied
+    };
+    let is_trimmed = kept.len() < copied_count;
+
     let replica = ReplicaId::new(NodeId(1), 1);
     let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
     let restore = Restore {
@@ -179,14 +206,23 @@ async fn restore_and_start(disk: &SimDisk, group: GroupId, kind: Kind, mut bytes
         lifts_deadlines: false,
         compression: None,
     };
-    restore.write(&writer, &reader, &mut std::iter::from_fn(|| Frame::read(&mut bytes).transpose())).await?;
+    restore.write(&writer, &reader, &mut kept.into_iter().map(Ok::<Frame, io::Error>)).await?;
     disk.crash(0);
 
     let (writer, reader) = storage::open(disk.open(), storage::Options::default())?;
     let groups = RaftGroups::new(raft::Options::default(), writer, reader, Arc::new(NoPeers));
     let raft = groups.open(group, kind, replica, None).await?;
     let applied = *raft.applied().borrow();
+    if is_trimmed && copy.source.is_whole() {
+        let expected = offsets(Replay::new(Cursor::new(&copy.bytes))?.machine());
+        let restored = raft.partition(offsets);
+        ensure!(restored.as_ref() == Some(&expected), "it has the offsets {restored:?} instead of {expected:?}");
+    }
     Ok(Started { applied, shard: raft.coordinator(CoordinatorMachine::clone) })
+}
+
+fn offsets(partition: &PartitionMachine) -> Range<i64> {
+    partition.log_start()..partition.next_offset()
 }
 
 struct NoPeers;

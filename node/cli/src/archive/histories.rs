@@ -47,7 +47,8 @@ pub fn describe(listing: &Listing, conflict: Conflict) -> String {
     let rows: Vec<_> = listing.histories(conflict).iter().map(row).collect();
     let table = terminal::table(["HISTORY", "GENERATION", "FROM", "TO"], &rows, &["GENERATION"]);
     format!(
-        "{conflict}\n{table}choose one with --history ID; a running cluster's history ends at the last point that \
+        "the archive has conflicting histories, probably because two clusters with the same id have written to it\n\
+         {table}choose one with --history ID; a running cluster's history ends at the last point that \
          `flotilla archive status` shows"
     )
 }

@@ -6,6 +6,9 @@
 //! never decreases. Two branches conflict if they break one of these rules while both are gaining points. After a
 //! rollback, the old branch gains no points, so it is not compared with the new one.
 //!
+//! A conflict stops pruning until an operator acts, so the archiver needs proof. A reader must not guess, so it also
+//! stops at a suspected conflict. A false suspicion ends when its points are pruned.
+//!
 //! Invariant: the requests for a pair of branches are bounded, however long the branches are.
 
 use std::collections::BTreeMap;
@@ -19,6 +22,7 @@ use super::error::{ChoiceError, FormatError};
 use super::listing::{Generation, Listing};
 use super::names::PointName;
 use super::place::Archive;
+use super::point::Point;
 use crate::backup::Held;
 
 /// How many points of each branch are read before and after the start of an overlap. The start reveals the most,
@@ -28,6 +32,7 @@ const POINTS_AFTER: usize = 24;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
+    /// Proven or suspected.
     pub conflict: Option<Conflict>,
     /// Some overlapping points need another key or a newer version.
     pub is_incomplete: bool,
@@ -48,10 +53,22 @@ pub struct Branch<'a> {
     is_continued: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// Holds whatever the clocks and versions of the nodes are.
+    Proof,
+    /// Assumes that the nodes' clocks agree and that they run one version. It needs fewer points.
+    Suspicion,
+}
+
 /// What one point says about the logs that changed in it.
 struct Sample<'a> {
     name: &'a PointName,
     written_ms: i64,
+    /// When its first object was stored. A delayed duplicate of a retried request can raise the time of one object.
+    upload_ms: i64,
+    /// Every log has the position that its leader confirmed.
+    is_whole: bool,
     version: String,
     changes: BTreeMap<GroupId, Option<Held>>,
 }
@@ -157,12 +174,17 @@ impl Listing {
 }
 
 impl Archive {
+    /// Finds the earliest proven conflict. Fails only if the store fails.
     pub async fn conflict(&self, listing: &Listing) -> Result<Option<Conflict>, FormatError> {
-        Ok(self.compare_histories(listing).await?.conflict)
+        Ok(self.compare(listing, Evidence::Proof).await?.conflict)
     }
 
-    /// Finds the earliest conflict. Fails only if the store fails.
+    /// Like [`Self::conflict`], but also finds a suspected conflict.
     pub async fn compare_histories(&self, listing: &Listing) -> Result<Comparison, FormatError> {
+        self.compare(listing, Evidence::Suspicion).await
+    }
+
+    async fn compare(&self, listing: &Listing, evidence: Evidence) -> Result<Comparison, FormatError> {
         let branches = listing.branches();
         let mut comparison = Comparison::default();
         for (index, one) in branches.iter().enumerate() {
@@ -174,7 +196,10 @@ impl Archive {
 
                 let ours = self.samples(one.generation, &one.window(from_ms, to_ms), &mut comparison).await?;
                 let theirs = self.samples(other.generation, &other.window(from_ms, to_ms), &mut comparison).await?;
-                if digests_differ(&ours, &theirs) || falls_behind(&ours, &theirs) || falls_behind(&theirs, &ours) {
+                if digests_differ(&ours, &theirs, evidence)
+                    || falls_behind(&ours, &theirs, evidence)
+                    || falls_behind(&theirs, &ours, evidence)
+                {
                     comparison.conflict = Some(Conflict { since_ms: from_ms });
                 }
             }
@@ -193,13 +218,7 @@ impl Archive {
         for some in names.chunks(REQUESTS_MAX) {
             for read in self.read_points(generation, some).await {
                 match read {
-                    Ok(read) => {
-                        let removed = read.point.removed.iter().map(|group| (*group, None));
-                        let changed = read.point.changes.iter().map(|(group, change)| (*group, change.held));
-                        let changes = removed.chain(changed).collect();
-                        let written_ms = generation.written_ms(read.name);
-                        samples.push(Sample { name: read.name, written_ms, version: read.point.version, changes });
-                    }
+                    Ok(read) => samples.push(Sample::new(generation, read.name, read.point)),
                     Err(FormatError::Damaged { .. }) => {}
                     Err(FormatError::Key(_) | FormatError::Newer { .. }) => comparison.is_incomplete = true,
                     Err(error) => return Err(error),
@@ -210,7 +229,19 @@ impl Archive {
     }
 }
 
-impl Sample<'_> {
+impl<'a> Sample<'a> {
+    fn new(generation: &Generation, name: &'a PointName, point: Point) -> Self {
+        let removed = point.removed.iter().map(|group| (*group, None));
+        let changed = point.changes.iter().map(|(group, change)| (*group, change.held));
+        let changes = removed.chain(changed).collect();
+        let is_whole = !name.is_partial && point.unconfirmed.is_empty();
+
+        let written_ms = generation.written_ms(name);
+        let first_pack = generation.objects.get(&generation.name.pack(name.id, 0));
+        let upload_ms = first_pack.map_or(written_ms, |pack| pack.written_ms.min(written_ms));
+        Self { name, written_ms, upload_ms, is_whole, version: point.version, changes }
+    }
+
     /// The cluster's clock and the store's clock must agree.
     fn is_before(&self, other: &Self) -> bool {
         self.name.time_ms < other.name.time_ms && self.written_ms <= other.written_ms
@@ -222,15 +253,17 @@ impl Sample<'_> {
     }
 }
 
-/// Whether a log has two digests at one index. Another version may encode the same state differently, and a partial
-/// point may have been copied from a replica of another version.
-fn digests_differ(ours: &[Sample<'_>], theirs: &[Sample<'_>]) -> bool {
+/// Whether a log has two digests at one index. Only a partition's digest is proof. The other digests are checksums of
+/// an encoded state, which a replica of another version may encode differently.
+fn digests_differ(ours: &[Sample<'_>], theirs: &[Sample<'_>], evidence: Evidence) -> bool {
+    let counts = |group: GroupId| evidence == Evidence::Suspicion || group >= GroupId::FIRST_PARTITION;
     let is_whole_and_unshared = |sample: &Sample<'_>, others: &[Sample<'_>]| {
-        !sample.name.is_partial && others.iter().all(|other| other.name != sample.name)
+        sample.is_whole && others.iter().all(|other| other.name != sample.name)
     };
     for one in ours.iter().filter(|one| is_whole_and_unshared(one, theirs)) {
         for other in theirs.iter().filter(|other| other.version == one.version && is_whole_and_unshared(other, ours)) {
-            if one.shared(&other.changes).iter().any(|(_, a, b)| a.index == b.index && a.digest != b.digest) {
+            let shared = one.shared(&other.changes);
+            if shared.iter().any(|(group, a, b)| counts(*group) && a.index == b.index && a.digest != b.digest) {
                 return true;
             }
         }
@@ -239,7 +272,8 @@ fn digests_differ(ours: &[Sample<'_>], theirs: &[Sample<'_>]) -> bool {
 }
 
 /// Whether a whole point of `ours` has less of a log than a point of `theirs` that was taken earlier.
-fn falls_behind<'a>(ours: &[Sample<'a>], theirs: &[Sample<'a>]) -> bool {
+fn falls_behind<'a>(ours: &[Sample<'a>], theirs: &[Sample<'a>], evidence: Evidence) -> bool {
+    let trusts_clocks = evidence == Evidence::Suspicion;
     let is_clock_steady = [ours, theirs].iter().all(|samples| samples.is_sorted_by_key(|sample| sample.name.time_ms));
     let mut logs: BTreeMap<GroupId, Option<Held>> = BTreeMap::new();
     for (index, later) in ours.iter().enumerate() {
@@ -248,18 +282,24 @@ fn falls_behind<'a>(ours: &[Sample<'a>], theirs: &[Sample<'a>]) -> bool {
             logs.clear();
         }
         logs.extend(&later.changes);
-        if later.name.is_partial {
+        if !later.is_whole {
             continue;
         }
 
         for earlier in theirs.iter().filter(|earlier| earlier.is_before(later)) {
+            // A copy starts after its parent is stored, so it follows every point that was stored before its parent.
+            // Equal times prove nothing, because S3 reports whole seconds.
+            let is_sequential = match parent {
+                Some(parent) => {
+                    earlier.is_before(parent)
+                        && (trusts_clocks || earlier.written_ms < parent.upload_ms.min(later.upload_ms))
+                }
+                None => trusts_clocks && earlier.name.number < later.name.generation.number,
+            };
             // Concurrent copies can cut the logs in different orders. Their times then order only the metadata, because
             // the time of a point is read on the node that supplies the metadata.
-            let is_sequential = match parent {
-                Some(parent) => earlier.is_before(parent),
-                None => earlier.name.number < later.name.generation.number,
-            };
-            let is_ordered = |group: GroupId| is_sequential || (is_clock_steady && group == GroupId::CONTROLLER);
+            let is_ordered =
+                |group: GroupId| is_sequential || (trusts_clocks && is_clock_steady && group == GroupId::CONTROLLER);
             if earlier.shared(&logs).iter().any(|(group, had, has)| is_ordered(*group) && has.index < had.index) {
                 return true;
             }

@@ -14,8 +14,47 @@ async fn store(place: &Place, chain: &mut Chain, wall_ms: i64, group: GroupId, i
     *chain = writer.store(&Copied { wall_ms, groups, ..Copied::default() }).await.unwrap().unwrap();
 }
 
+/// Includes a suspected conflict.
 async fn conflict_since(place: &Place) -> Option<i64> {
-    place.archive.conflict(&place.list().await).await.unwrap().map(|conflict| conflict.since_ms)
+    place.archive.compare_histories(&place.list().await).await.unwrap().conflict.map(|conflict| conflict.since_ms)
+}
+
+async fn has_proven_conflict(place: &Place) -> bool {
+    place.archive.conflict(&place.list().await).await.unwrap().is_some()
+}
+
+#[tokio::test]
+async fn a_slow_copy_with_a_fast_clock_proves_no_conflict_unless_its_successor_is_also_behind() {
+    let metadata = GroupId::CONTROLLER;
+    for (stored_ms, index, is_proven) in [(30, 5, false), (30, 4, true), (20, 4, false)] {
+        let place = Place::new();
+        let mut quick = place.begin().await;
+        store(&place, &mut quick, 10, metadata, 1, 7).await;
+        let mut slow = quick.clone();
+        place.store.set_time(20);
+        store(&place, &mut quick, 20, metadata, 5, 7).await;
+        place.store.set_time(stored_ms);
+        store(&place, &mut slow, 25, metadata, 3, 7).await;
+        assert!(!has_proven_conflict(&place).await);
+
+        store(&place, &mut slow, 40, metadata, index, 8).await;
+        assert_eq!(has_proven_conflict(&place).await, is_proven, "index {index}, stored at {stored_ms}");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_full_copy_with_a_fast_clock_proves_no_conflict_with_a_lagging_branch() {
+    let place = Place::new();
+    let mut lagging = place.generation(&[1]).await;
+    let _abandoned = place.generation(&[2, 3, 4]).await;
+    let mut slow = place.begin().await;
+    store(&place, &mut lagging, 20, A, 20, 7).await;
+    place.store.set_time(30);
+    store(&place, &mut slow, 25, A, 15, 7).await;
+    place.store.set_time(40);
+    store(&place, &mut lagging, 40, A, 40, 7).await;
+    assert_eq!(conflict_since(&place).await, Some(25));
+    assert!(!has_proven_conflict(&place).await);
 }
 
 #[tokio::test]
@@ -23,6 +62,7 @@ async fn a_rollback_becomes_a_conflict_when_the_old_history_continues() {
     let place = Place::new();
     let mut production = place.generation(&[10, 20]).await;
     let mut staging = place.begin().await;
+    place.store.set_time(30);
     store(&place, &mut staging, 30, A, 11, 8).await;
     store(&place, &mut staging, 40, A, 12, 8).await;
     assert_eq!(conflict_since(&place).await, None);
