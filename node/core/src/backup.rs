@@ -39,7 +39,7 @@ pub use expired::ExpiredRecords;
 pub(crate) use folder::hex;
 pub use folder::{BackupFile, BackupFolder, Error, LeftOut, Manifest, PartWriter};
 pub(crate) use hash::Sha256;
-pub use lookup::find_topic;
+pub use lookup::{LookupError, find_topic};
 pub use nodes::{Look, NodeError, NodeReply, Nodes, Obstacle, Obstacles, Session};
 pub use outcome::{Copied, CopiedGroup, CopyError, CopyEvent};
 pub use restore::{NewCluster, RestoreOptions};

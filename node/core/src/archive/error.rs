@@ -17,6 +17,8 @@ pub enum FormatError {
     Key(#[from] KeyError),
     #[error(transparent)]
     Choice(#[from] ChoiceError),
+    #[error(transparent)]
+    Lookup(#[from] backup::LookupError),
     #[error(
         "the archive location has no marker file (flotilla-archive.txt): check that the location is mounted. If the \
          location is new, run `flotilla archive on` again"

@@ -36,10 +36,6 @@ pub enum Error {
     Unfinished(PathBuf),
     #[error("another `flotilla archive fetch` is writing to {0}: wait for it to finish")]
     InUse(PathBuf),
-    #[error("the name {name} is ambiguous in the backup; choose one of:\n  {}", .choices.join("\n  "))]
-    Ambiguous { name: String, choices: Vec<String> },
-    #[error("the backup has no {name} in virtual host {vhost}; choose one of:\n  {}", .choices.join("\n  "))]
-    OtherVhost { name: String, vhost: String, choices: Vec<String> },
     #[error("the backup is damaged:\n  {}", .0.join("\n  "))]
     Damaged(Vec<String>),
     #[error("a newer Flotilla version created this backup: restore it with that version or a later one")]

@@ -6,11 +6,21 @@ use std::sync::Arc;
 use model::controller::topology::DEFAULT_VHOST;
 use model::controller::{Image, Topic};
 
-use super::folder::Error;
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    #[error("the name {name} is ambiguous in the backup; choose one of:\n  {}", .choices.join("\n  "))]
+    Ambiguous { name: String, choices: Vec<String> },
+    #[error("the backup has no {name} in virtual host {vhost}; choose one of:\n  {}", .choices.join("\n  "))]
+    OtherVhost { name: String, vhost: String, choices: Vec<String> },
+}
 
 /// Finds the topic with this name, or the topic of the stream or queue with this name. A topic without a stream or
 /// queue belongs to the default virtual host. Within `vhost`, the name of a topic takes precedence.
-pub fn find_topic<'a>(image: &'a Image, name: &str, vhost: Option<&str>) -> Result<Option<&'a Arc<Topic>>, Error> {
+pub fn find_topic<'a>(
+    image: &'a Image,
+    name: &str,
+    vhost: Option<&str>,
+) -> Result<Option<&'a Arc<Topic>>, LookupError> {
     let named = image.any_topic(name);
     let mut candidates = Vec::from_iter(named);
     for queue in image.topology.vhosts.values().filter_map(|vhost| vhost.queue(name)) {
@@ -37,8 +47,8 @@ pub fn find_topic<'a>(image: &'a Image, name: &str, vhost: Option<&str>) -> Resu
     }
     let name = name.to_owned();
     Err(match vhost {
-        Some(vhost) => Error::OtherVhost { name, vhost: vhost.to_owned(), choices },
-        None => Error::Ambiguous { name, choices },
+        Some(vhost) => LookupError::OtherVhost { name, vhost: vhost.to_owned(), choices },
+        None => LookupError::Ambiguous { name, choices },
     })
 }
 
