@@ -119,9 +119,9 @@ bench-order: build
 	@tests/clients/run --python $(abspath tests/bench-growth/order.py) --binary $(abspath $(TARGET))/release/flotilla
 
 # A quiet producer's latency on 300 partitions, with and without the archive; fails if its p99 rises by a fifth.
-bench-archive: build
+bench-archive: $(if $(BINARY),,build)
 	@deploy/bootstrap test
-	@tests/clients/run --python $(abspath tests/bench-growth/pause.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench-growth/pause.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # The wake-ups, requests, rows and allocations of one Raft entry. `make test-rest` fails when they change.
 bench-entry: rocksdb
