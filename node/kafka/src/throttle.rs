@@ -1,5 +1,6 @@
 //! How a quota slows a Kafka client: a Produce stays unread, a fetch gets no records, and responses say for how long.
-//! Invariant: no wait holds the shared budget. Never delays another request, such as a heartbeat, by itself.
+//! Invariants: a throttled request holds none of the shared memory budget while it waits; other kinds of request, such
+//! as heartbeats, are never throttled.
 use std::time::Duration;
 
 use bytes::Buf;
