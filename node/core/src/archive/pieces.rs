@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::GroupId;
-use tokio::sync::Mutex;
+use tokio::sync::Semaphore;
 
 use super::chain::{Chain, REQUESTS_MAX, ReadPoint, generation_of};
 use super::error::{CHANGED, FormatError, MISSING};
@@ -15,7 +15,7 @@ use super::in_flight::InFlight;
 use super::listing::{Generation, Listing};
 use super::names::{GenerationName, PointName};
 use super::place::{Archive, OnProgress, Progress, Step};
-use super::point::{Piece, blocking};
+use super::point::{Piece, SEALING_MAX, blocking};
 use crate::backup::{BackupFile, Manifest};
 
 /// What one request reads, unless a single piece is larger.
@@ -158,7 +158,7 @@ impl OpenPoint<'_> {
             Ok(())
         };
 
-        let unsealing = Arc::new(Mutex::new(()));
+        let unsealing = Arc::new(Semaphore::new(SEALING_MAX));
         let mut downloads = InFlight::new();
         for some in names.chunks(REQUESTS_MAX) {
             let mut requests = Vec::new();
@@ -268,17 +268,17 @@ impl OpenPoint<'_> {
 }
 
 impl Request {
-    /// Reads, checks and decrypts the pieces. `unsealing` limits that work to one core for all downloads of a read.
+    /// Reads, checks and decrypts the pieces. `unsealing` limits the cores that the downloads of a read use for this.
     async fn download(
         mut self,
         archive: Archive,
         generation: GenerationName,
-        unsealing: Arc<Mutex<()>>,
+        unsealing: Arc<Semaphore>,
     ) -> Result<Self, FormatError> {
         let read = archive.get(&self.pack, self.range.clone()).await;
         self.is_missing = matches!(read, Err(FormatError::Damaged { .. }));
         let bytes = if self.is_missing { Bytes::new() } else { read? };
-        let _unsealing = unsealing.lock().await;
+        let _unsealing = unsealing.acquire().await;
         blocking(|| {
             for GroupPiece { group, piece, compressed, .. } in &mut self.pieces {
                 let start = piece.offset as usize - self.range.start as usize;

@@ -24,6 +24,8 @@ const FORMAT: u8 = 1;
 pub(super) const PACK_BYTES_MAX: usize = 16 << 20;
 /// The frames of one piece. A node mostly sends half as much at a time.
 pub(super) const PIECE_BYTES_MAX: usize = 8 << 20;
+/// The number of pieces that one transfer hashes and encrypts or decrypts concurrently.
+pub(super) const SEALING_MAX: usize = 2;
 /// The JSON of a point, which is enough for a full copy of 48 TiB.
 pub(super) const POINT_BYTES_MAX: usize = 2 << 30;
 /// The JSON that version 0.3.0 reads, which is enough for 6 TiB.

@@ -1,6 +1,6 @@
 //! Writes one point: its packs as they fill, and then the point itself.
-//! Invariants: a point is stored only after all its packs; memory holds `UPLOADS_MAX` packs and the pack that is being
-//! filled; no name is written with two different contents.
+//! Invariants: a point is stored only after all its packs; memory holds `UPLOADS_MAX` packs, the pack that is being
+//! filled and `SEALING_MAX` pieces; no name is written with two different contents.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::error::{FormatError, KeyError};
 use super::in_flight::InFlight;
 use super::names::{PointName, random_id};
 use super::place::Archive;
-use super::point::{Change, PACK_BYTES_MAX, PIECE_BYTES_MAX, Piece, Point, blocking, sha256, wrap};
+use super::point::{Change, PACK_BYTES_MAX, PIECE_BYTES_MAX, Piece, Point, SEALING_MAX, blocking, sha256, wrap};
 use crate::backup::{self, Copied, Held, Sink};
 
 /// The number of packs that are uploaded concurrently.
@@ -28,7 +28,17 @@ pub struct PointWriter {
     point: Point,
     /// The pack that follows those of `point`.
     pack: Vec<u8>,
+    sealing: InFlight<SealedPiece>,
     uploads: InFlight<()>,
+}
+
+/// A piece in its stored form that has no position in a pack yet.
+struct SealedPiece {
+    group: GroupId,
+    is_lasting: bool,
+    stored: Vec<u8>,
+    frame_bytes: u32,
+    sha256: String,
 }
 
 impl Archive {
@@ -48,6 +58,7 @@ impl Archive {
             id: random_id(),
             point,
             pack: Vec::new(),
+            sealing: InFlight::new(),
             uploads: InFlight::new(),
         })
     }
@@ -62,17 +73,25 @@ impl Sink for PointWriter {
 
     async fn write(&mut self, piece: backup::Piece) -> Result<(), FormatError> {
         let backup::Piece { group, frames, replaces, is_lasting } = piece;
-        let mut pieces = Vec::new();
-        for part in frames.chunks(PIECE_BYTES_MAX) {
-            pieces.push(self.append(group, part).await?);
+        if replaces || !self.changes(is_lasting).contains_key(&group) {
+            // Replaced or discarded pieces of the group must not become part of its new change.
+            self.pack_sealed(0).await?;
+            self.changes(is_lasting).insert(group, Change { replaces, ..Change::default() });
         }
 
-        let changes = if is_lasting { &mut self.point.changes } else { &mut self.point.unconfirmed };
-        let change = changes.entry(group).or_default();
-        if replaces {
-            *change = Change { replaces, ..Change::default() };
+        for part in frames.chunks(PIECE_BYTES_MAX) {
+            self.pack_sealed(SEALING_MAX - 1).await?;
+            let part = frames.slice_ref(part);
+            let key = self.archive.key.clone();
+            let context = Piece::context(&self.chain.generation, self.id, group);
+            self.sealing.start(async move {
+                blocking(|| {
+                    let stored = wrap(key.as_ref(), &context, &part)?;
+                    let sha256 = sha256(&stored);
+                    Ok(SealedPiece { group, is_lasting, stored, frame_bytes: part.len() as u32, sha256 })
+                })
+            });
         }
-        change.pieces.extend(pieces);
         Ok(())
     }
 
@@ -85,11 +104,23 @@ impl Sink for PointWriter {
 }
 
 impl PointWriter {
-    async fn append(&mut self, group: GroupId, frames: &[u8]) -> Result<Piece, FormatError> {
-        let context = Piece::context(&self.chain.generation, self.id, group);
-        let stored = blocking(|| wrap(self.archive.key.as_ref(), &context, frames))?;
-        if self.pack.len() + stored.len() > PACK_BYTES_MAX {
+    fn changes(&mut self, is_lasting: bool) -> &mut BTreeMap<GroupId, Change> {
+        if is_lasting { &mut self.point.changes } else { &mut self.point.unconfirmed }
+    }
+
+    /// Moves pieces into packs, in the order of their writes, until at most `limit` remain. Cancel safe.
+    async fn pack_sealed(&mut self, limit: usize) -> Result<(), FormatError> {
+        loop {
             self.await_uploads(UPLOADS_MAX - 1).await?;
+            let Some(sealed) = self.sealing.next_above(limit).await else { return Ok(()) };
+            self.append(sealed?);
+        }
+    }
+
+    /// Adds the piece to the current pack. If that pack is full, this starts its upload and begins the next pack.
+    fn append(&mut self, sealed: SealedPiece) {
+        let SealedPiece { group, is_lasting, stored, frame_bytes, sha256 } = sealed;
+        if self.pack.len() + stored.len() > PACK_BYTES_MAX {
             let (name, bytes) = self.close_pack();
             let archive = self.archive.clone();
             self.uploads.start(async move {
@@ -100,12 +131,12 @@ impl PointWriter {
         }
 
         let offset = self.pack.len() as u32;
-        let sha256 = blocking(|| {
-            self.pack.extend_from_slice(&stored);
-            sha256(&stored)
-        });
         let pack = self.point.packs.len() as u32;
-        Ok(Piece { pack, offset, length: stored.len() as u32, bytes: frames.len() as u32, sha256 })
+        blocking(|| self.pack.extend_from_slice(&stored));
+        // A discarded group has no change.
+        if let Some(change) = self.changes(is_lasting).get_mut(&group) {
+            change.pieces.push(Piece { pack, offset, length: stored.len() as u32, bytes: frame_bytes, sha256 });
+        }
     }
 
     /// Waits until at most `limit` uploads remain.
@@ -132,6 +163,10 @@ impl PointWriter {
     /// After `Damaged`, only a new generation can go on. After `Store`, the point may be stored all the same; the old
     /// chain stays valid, and its next point makes a branch.
     pub async fn store(mut self, copied: &Copied) -> Result<Option<Chain>, FormatError> {
+        if let Err(error) = self.pack_sealed(0).await {
+            self.abandon().await;
+            return Err(error);
+        }
         self.describe(copied);
         if !self.is_new() && !self.chain.needs_point {
             let checked = self.check_chain().await;

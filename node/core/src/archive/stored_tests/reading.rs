@@ -84,6 +84,21 @@ async fn pieces_are_joined_replaced_and_never_built_on_if_unconfirmed() {
     assert_eq!(place.text(&ended.last.unwrap()).await, "yz");
 }
 
+#[tokio::test]
+async fn pieces_that_are_discarded_or_replaced_during_sealing_are_not_restored() {
+    let place = Place::new();
+    let mut writer = place.archive.writer(&place.begin().await).unwrap();
+    writer.write(adds(A, "discarded")).await.unwrap();
+    writer.discard(A).unwrap();
+    for piece in [adds(A, "a"), adds(B, "replaced"), replaces(B, "b")] {
+        writer.write(piece).await.unwrap();
+    }
+
+    let groups = [A, B].map(|id| (id, CopiedGroup { name: id.to_string(), held: None })).into();
+    let chain = writer.store(&Copied { groups, ..Copied::default() }).await.unwrap().unwrap();
+    assert_eq!(place.text(&chain.last.unwrap()).await, "a b");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_copy_spans_pieces_and_packs() {
     let place = Place::new();
