@@ -109,9 +109,9 @@ bench-embedded: build
 	@cargo run $(APALIS)
 
 # What one operation costs at two sizes, ten times apart; fails where that cost grows. ARGS=--help names the cases.
-bench-growth: build
+bench-growth: $(if $(BINARY),,build)
 	@deploy/bootstrap test
-	@tests/clients/run --python $(abspath tests/bench-growth/main.py) --binary $(abspath $(TARGET))/release/flotilla $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench-growth/main.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # Twenty workers with order by key beside a single active consumer, when a message takes 10 ms.
 bench-order: build
