@@ -275,3 +275,22 @@ async fn a_deleted_message_does_not_hold_the_floor() {
     client.ask("STREAM.MSG.DELETE.jobs", &json!({"seq": 2}));
     assert_eq!(client.ask("CONSUMER.INFO.jobs.crew", &json!({}))["ack_floor"]["stream_seq"], 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_pulls_count_the_messages_that_follow() {
+    let (_node, mut client) = start_with_formats(Formats::OURS, 9).await;
+    put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}));
+    let inbox = client.inbox();
+    client.send(&format!("PUB $JS.API.CONSUMER.MSG.NEXT.jobs.crew {inbox} 1\r\n3\r\n").repeat(3));
+    for pending in (0..9).rev() {
+        let job = client.receive().unwrap();
+        assert!(job.reply.ends_with(&format!(".{pending}")), "{pending} should follow {job:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn info_responses_carry_their_time() {
+    let (_node, mut client) = start_with_jobs(0).await;
+    assert!(put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}))["ts"].is_string());
+    assert!(client.ask("STREAM.INFO.jobs", &json!({}))["ts"].is_string());
+}

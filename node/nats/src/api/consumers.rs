@@ -381,6 +381,7 @@ fn describe(client: &Client, cursor: &NamedCursor, view: &NamedCursorView) -> Re
         "num_ack_pending": if has_acks { view.pending - view.pending_without_record } else { 0 },
         "num_redelivered": view.leases.redelivered, "num_pending": view.unread,
         "num_waiting": if config.push.deliver_subject.is_empty() { client.delivery().waiting_for(cursor) } else { 0 },
+        "ts": json::time(Some(client.shared.clock().wall_ms())),
     });
 
     let paused_until_ms = view.rules.leases.as_ref().and_then(|leases| leases.paused_until_ms);

@@ -163,6 +163,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, delivery::StreamHan
     }
 
     let mut answer = json!({"config": known.config, "created": json::time(known.created_ms), "state": state});
+    answer["ts"] = json::time(Some(client.shared.clock().wall_ms())).into();
     if let Some(cluster) = cluster_of(client, stream) {
         answer["cluster"] = cluster;
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::stream::{CursorRef, StreamRefusal};
+use model::stream::{Cursor, CursorRef, StreamRefusal};
 use tokio::time::Instant;
 
 use super::ConsumerLeader;
@@ -58,7 +58,7 @@ impl ConsumerLeader {
             end => end?,
         };
         let mut page = self.take(which, take, Some(fit), token, waiter_id).await?;
-        let mut leased = self.log.with_cursor(which, |cursor, machine| {
+        let (mut leased, taken_later) = self.log.with_cursor(which, |cursor, machine| {
             let delivery = |entry: &StreamEntry| {
                 let offset = entry.position.offset;
                 Some(DeliveryNumbers {
@@ -70,13 +70,15 @@ impl ConsumerLeader {
             page.entries.retain(|entry| delivery(entry).is_some());
             let deliveries = page.entries.iter().filter_map(delivery).collect();
             let unread = cursor.unread_before(end, machine.stream(), machine.stable_extent());
-            Leased { deliveries, unread, dead }
+            let taken_later = page.entries.last().map_or(0, |last| taken_after(cursor, last.position.offset));
+            (Leased { deliveries, unread, dead }, taken_later)
         })?;
         // A client that lists keys stops when `unread` is 0. Count newer messages only if the take has left some
         // behind; otherwise a busy writer would keep the listing going forever.
         if leased.unread == 0 && page.left > 0 {
             leased.unread = Box::pin(self.filters.unread_matches(which, end)).await?;
         }
+        leased.unread += taken_later;
         let (packed, parts) = page.pack();
         Ok((Outcome::Pulled(packed, leased), parts))
     }
@@ -99,4 +101,17 @@ impl ConsumerLeader {
         }
         Ok(page)
     }
+}
+
+/// Counts the pending messages whose first delivery follows the latest delivery of the message at `offset`. Overlapping
+/// pulls share a commit, so the cursor does not list these messages as unread, although clients have yet to get them.
+fn taken_after(cursor: &Cursor, offset: i64) -> u64 {
+    let Some(own) = cursor.lease(offset).filter(|lease| lease.sequence < cursor.delivered().sequence) else { return 0 };
+    // With ordering by key, a later delivery can have a lower offset.
+    let from = if cursor.rules().ordered_by.is_some() { 0 } else { offset + 1 };
+    cursor
+        .leased_ranges(from, i64::MAX)
+        .filter(|range| cursor.lease(range.from).is_some_and(|lease| lease.first_sequence > own.sequence))
+        .map(|range| range.count())
+        .sum()
 }
