@@ -3,7 +3,7 @@
 //! until it is given a level here. Invariant: the level of a released command never changes.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::Level::{self, V4, V5};
+use super::Level::{self, V4, V5, V6};
 use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
@@ -98,7 +98,11 @@ impl Leases {
             protocol_config: _,
             consumers_max,
             paused_until_ms,
+            adjusts_pending,
         } = self;
+        if *adjusts_pending {
+            return V6;
+        }
         if consumers_max.is_some() || paused_until_ms.is_some() { V5 } else { V4 }
     }
 }

@@ -183,6 +183,11 @@ impl Cursor {
         if bytes(&rules) > bytes(&self.identity.rules) {
             self.has_room(bytes(&rules), around)?;
         }
+        if let Some(leases) = &mut rules.leases
+            && std::mem::take(&mut leases.adjusts_pending)
+        {
+            self.adjust_leases(leases, around.at.leader_ts);
+        }
         let config = Config { dead_letters: rules.dead_letter_topic.is_some(), ..Config::default() };
         self.identity.rules = rules;
         self.owners.touched.insert(Part::Identity);

@@ -32,6 +32,9 @@ pub struct Leases {
     /// update races with no pause.
     #[serde(skip_serializing_if = "is_default")]
     pub paused_until_ms: Option<i64>,
+    /// In `Change::Configure`: the new `ack_wait_ms` also applies to running leases. Needs storage level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub adjusts_pending: bool,
 }
 
 /// Why the other cursors with leases leave no place for a cursor. The words are JetStream's.

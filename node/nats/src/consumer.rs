@@ -194,6 +194,7 @@ impl Consumer {
             })?,
             consumers_max: None,
             paused_until_ms: self.paused_until_ms,
+            adjusts_pending: false,
         })
     }
 }

@@ -294,3 +294,12 @@ async fn info_responses_carry_their_time() {
     assert!(put_consumer(&mut client, "crew", json!({"ack_policy": "explicit"}))["ts"].is_string());
     assert!(client.ask("STREAM.INFO.jobs", &json!({}))["ts"].is_string());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lowered_ack_wait_redelivers_a_pending_message() {
+    let (_node, mut client) = start_with_formats(Formats::OURS, 1).await;
+    for ack_wait in [3_600_000_000_000_i64, 200_000_000] {
+        put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "ack_wait": ack_wait}));
+        assert_eq!(pull(&mut client, "crew", &json!(1)).body, "1");
+    }
+}

@@ -52,6 +52,7 @@ fn with_leases() -> Rules {
         protocol_config: "note".to_owned(),
         consumers_max: None,
         paused_until_ms: None,
+        adjusts_pending: false,
     };
     Rules { leases: Some(Box::new(leases)), ..Rules::default() }
 }

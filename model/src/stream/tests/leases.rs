@@ -156,3 +156,27 @@ fn new_rules_neither_end_a_pause_nor_bring_one_back() {
     assert_eq!(log.view(cursor).rules, leased(None));
     log.assert_restores();
 }
+
+#[test]
+fn a_new_ack_wait_counts_from_the_delivery_or_the_last_renewal() {
+    for (ack_wait_ms, adjusts_pending, lasts_ms) in [(50, true, 50), (900, true, 900), (50, false, 100)] {
+        let mut log = Log::with(StreamLimits::default());
+        let cursor = log.open("c", leased(None)).unwrap();
+        log.append(3);
+        log.take(cursor, "a", 3).unwrap();
+        let delivered_ms = log.now;
+        log.now += 20;
+        log.settle(cursor, 1, 1, LeaseVerdict::Renew);
+        log.settle(cursor, 2, 1, LeaseVerdict::Release { delay_ms: 0 });
+
+        let leases = Leases { ack_wait_ms: vec![ack_wait_ms], adjusts_pending, ..Leases::default() };
+        let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
+        for _repeated in 0..2 {
+            log.change(cursor, Change::Configure(Named(rules.clone()))).unwrap();
+        }
+        let state = log.machine.stream().cursor_at(cursor).unwrap();
+        let ends = [0, 1, 2].map(|offset| state.lease(offset).unwrap().due_ms - delivered_ms);
+        assert_eq!(ends, [lasts_ms, 20 + lasts_ms, 20]);
+        log.assert_restores();
+    }
+}

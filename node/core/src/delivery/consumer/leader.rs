@@ -18,11 +18,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use model::level::Level;
 use model::limits::NAMED_CURSORS_MAX;
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::planted::{self, Bug};
-use model::stream::{Change, Command, Cursor, CursorRef, Replacement, Reply, StreamRefusal};
+use model::stream::{Change, Command, Cursor, CursorRef, Replacement, Reply, Rules, StreamRefusal};
 use parking_lot::Mutex;
 
 use self::describe::pending;
@@ -128,8 +129,8 @@ impl ConsumerLeader {
                 let has_leases = self.log.with_cursor(which, |cursor, _| cursor.leases().is_some())?;
                 self.change_and_refilter(which, Change::Seek(self.stream.start_at(to, has_leases).await?)).await?
             }
-            CursorCall::SetRules { generation, rules } => {
-                self.change_and_refilter(CursorRef { generation, ..which }, Change::Configure(rules)).await?
+            CursorCall::SetRules { generation, rules: Named(rules) } => {
+                self.change_and_refilter(CursorRef { generation, ..which }, self.reconfiguration(rules)).await?
             }
             CursorCall::Replace { generation, from, rules: Named(rules) } => {
                 let replacement = Replacement { start: self.stream.start_at(from, true).await?, rules };
@@ -183,6 +184,16 @@ impl ConsumerLeader {
         let closed = self.log.change(Command::Change(which, Change::Close)).await;
         self.activity.forget_cursor(which);
         closed
+    }
+
+    /// Builds the change that replaces a cursor's rules. From storage level 6 on, a JetStream consumer's new ack wait
+    /// also applies to its pending messages. The locks of a share group keep their duration.
+    fn reconfiguration(&self, mut rules: Rules) -> Change {
+        if let Some(leases) = &mut rules.leases {
+            leases.adjusts_pending =
+                rules.share.is_none() && self.log.context.image.borrow().require(Level::V6).is_ok();
+        }
+        Change::Configure(Named(rules))
     }
 
     /// Commits `change` and restarts the cursor's filter, because the change may leave unread messages that the filter
