@@ -23,6 +23,7 @@ mod channels;
 mod consumers;
 mod deleted;
 mod links;
+mod push_claim;
 mod route;
 mod search;
 mod session;
@@ -50,6 +51,7 @@ use crate::rpc::subjects::Interest;
 pub use crate::rpc::subjects::{ChannelKind, PushConsumer};
 pub use channel_table::{ChannelMessage, ChannelReceiver};
 pub use channels::{ChannelError, ChannelSession, Confirmation};
+pub use push_claim::PushClaim;
 pub use route::RouteResult;
 pub use search::PurgeRequest;
 pub use session::{

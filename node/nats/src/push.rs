@@ -1,11 +1,12 @@
 //! Pushes a consumer's messages to a subscription of its deliver subject, for as long as both exist. The subscriber's
-//! own node takes them, with the subscriber's rights. Several subscribers wait in the cursor's line.
+//! own node takes them, with the subscriber's rights. The members of a deliver group wait in the cursor's wait queue.
+//! Without a group, only the subscription that holds the consumer's `PushClaim` takes messages, and all receive them.
 use std::sync::Arc;
 use std::time::Duration;
 
 use node_core::access::Describe;
 use node_core::delivery::{PullError, StreamError};
-use node_core::subjects::PushConsumer;
+use node_core::subjects::{PushClaim, PushConsumer};
 use tokio::time::sleep;
 use wire::nats::Headers;
 
@@ -23,6 +24,8 @@ const TAKEN_BY_MEMBER_MAX: usize = 64;
 /// With flow control the client is asked after so many bytes, and must have answered after as many more.
 const WINDOW_BYTES: usize = 1 << 20;
 const AGAIN: Duration = Duration::from_secs(1);
+/// How often a subscription checks whether the claim of another subscription has ended.
+const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 
 pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: PushConsumer) {
     let is_wanted = || !subscriber.counts.is_over() && *client.is_here.borrow();
@@ -30,6 +33,11 @@ pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: 
         match Box::pin(follow(client, &subscriber, id, &source)).await {
             Ok(Ended::Reconfigured) => {}
             Ok(Ended::NotForThis) => break,
+            Ok(Ended::Claimed) => {
+                while is_wanted() && client.session.is_push_claimed(&source) {
+                    sleep(CLAIM_INTERVAL).await;
+                }
+            }
             Err(failure) if failure.is_gone() => break,
             // A right may be given later, and a full cursor drained.
             Err(_) => sleep(AGAIN).await,
@@ -42,6 +50,8 @@ enum Ended {
     Reconfigured,
     /// The consumer pushes elsewhere, or the subscription is over.
     NotForThis,
+    /// Another subscription takes the messages.
+    Claimed,
 }
 
 async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &PushConsumer) -> Result<Ended> {
@@ -64,13 +74,23 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
         carried: Default::default(),
         waiter: Default::default(),
     };
+    let mut claim = None;
+    if subscriber.group.is_none() {
+        // A subscriber that may not take messages must not keep the others from doing so.
+        flow.permit(&consumer).map(drop)?;
+        claim = client.session.claim_push(source, &subscriber.subject).await;
+        if claim.is_none() {
+            return Ok(Ended::Claimed);
+        }
+    }
+
     let pushed = tokio::select! {
         biased;
-        pushed = deliver(&flow, &consumer, subscriber) => pushed,
-        () = flow.beat(push.idle_heartbeat) => Ok(()),
+        pushed = deliver(&flow, &consumer, subscriber, claim.as_ref()) => pushed,
+        () = flow.beat(push.idle_heartbeat) => Ok(Ended::NotForThis),
     };
     match pushed {
-        Ok(()) => Ok(Ended::NotForThis),
+        Ok(ended) => Ok(ended),
         Err(StreamError::NotPulled(PullError::Reconfigured)) => Ok(Ended::Reconfigured),
         Err(error) => Err(error.into()),
     }
@@ -80,7 +100,8 @@ async fn deliver(
     flow: &Flow<'_>,
     consumer: &Consumer,
     subscriber: &Subscriber,
-) -> std::result::Result<(), StreamError> {
+    claim: Option<&PushClaim>,
+) -> std::result::Result<Ended, StreamError> {
     let count_max = if subscriber.group.is_some() { TAKEN_BY_MEMBER_MAX } else { TAKEN_MAX };
     let source = Source::new(flow, consumer, true);
     // Without shares a member takes one message at first, so that the others get some.
@@ -91,6 +112,13 @@ async fn deliver(
     while flow.is_wanted() {
         if flow.client.quota.holds_takes_back() && !Box::pin(source.wait_for_quota(std::future::pending())).await? {
             break;
+        }
+        if let Some(contested) = claim.filter(|claim| !claim.is_exclusive()) {
+            if contested.is_lost() {
+                return Ok(Ended::Claimed);
+            }
+            sleep(CLAIM_INTERVAL).await;
+            continue;
         }
         let permit = flow.permit(consumer)?;
         let prevent_expiry =
@@ -126,5 +154,5 @@ async fn deliver(
             source.news(seen).await?;
         }
     }
-    Ok(())
+    Ok(Ended::NotForThis)
 }

@@ -6,6 +6,7 @@ mod index;
 mod jobs;
 mod positions;
 mod publishes;
+mod pushes;
 mod readers;
 mod requests;
 

@@ -71,6 +71,12 @@ impl Members {
 }
 
 impl Audience {
+    /// The nodes that have announced this source, in ascending order.
+    pub(super) fn nodes_with(&self, source: &PushConsumer) -> Vec<NodeId> {
+        let all_nodes = (source.clone(), NodeId(0))..=(source.clone(), NodeId(u32::MAX));
+        self.sources.range(all_nodes).map(|(_, node)| *node).collect()
+    }
+
     pub(super) fn has_members(&self) -> bool {
         self.subscribers.len() > 0 || !self.groups.is_empty()
     }
