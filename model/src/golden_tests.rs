@@ -128,6 +128,17 @@ fn entries() {
     });
 }
 
+#[test]
+fn an_append_with_a_resend_key() {
+    golden::check(env!("CARGO_MANIFEST_DIR"), "6/resend-keys", |golden| {
+        let metas = [MessageMeta { once: Some(Once::for_resend(7, NOW)), ..MessageMeta::default() }];
+        let entry = pin_payload(golden, "Append", &Payload::append_queue(NOW, Flags::AMQP, vec![batch(1)], &metas));
+        let header = entry.header().unwrap();
+        assert_eq!(header.version, 4);
+        assert_eq!(entry.appended(&header).unwrap().metas, metas);
+    });
+}
+
 /// Nodes of different builds compare digests: a different digest for the same log would quarantine healthy replicas.
 #[test]
 fn digests_of_a_log() {

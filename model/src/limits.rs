@@ -236,6 +236,8 @@ pub const VHOSTS_MAX: usize = 1_000;
 pub const POLICIES_MAX: usize = 100;
 /// Deduplication keys of one log, about 100 bytes each.
 pub const RECENT_KEYS_MAX: usize = 64 * 1024;
+/// Further slots, for the keys by which a log recognizes the resend of a message without an id.
+pub const RESEND_KEYS_RESERVED: usize = 16 * 1024;
 /// Target queues of one dead-lettered message: the state holds a dead letter for each.
 pub const DEAD_TARGETS_MAX: usize = 1_000;
 /// Dead-letter targets of a cursor, and dead-letter sources of a queue, about 100 bytes each.
@@ -254,7 +256,7 @@ const _: () = assert!(CURSOR_BYTES_PUBLISHED < CURSOR_BYTES_FAILED && CURSOR_BYT
 // The fullest checkpoint of a partition, with room for the start of 100,000 leader epochs.
 const _: () = assert!(
     CURSOR_BYTES_MAX / 2 * 3 * CURSORS_PER_LOG_MAX
-        + RECENT_KEYS_MAX * 32
+        + (RECENT_KEYS_MAX + RESEND_KEYS_RESERVED) * 32
         + PRODUCERS_PER_PARTITION_MAX * (48 + 19 * PRODUCER_BATCHES_KEPT + TRANSACTION_ROW_BYTES)
         + SOURCES_MAX * 32
         + 100_000 * 20
@@ -276,8 +278,10 @@ const _: () = assert!(
         + CONFIG_CHANGES_KEPT * (GROUP_ID_BYTES_MAX + 2 * 4 * CONFIG_CHANGE_CHARS + 128)
         < SNAPSHOT_BYTES_MAX
 );
-const _: () =
-    assert!(STREAM_BYTES_SIZED + (RECENT_KEYS_MAX + KEYS_EXPECTED_MAX) * 100 + STREAM_BYTES_SPARE < STREAM_BYTES_MAX);
+const _: () = assert!(
+    STREAM_BYTES_SIZED + (RECENT_KEYS_MAX + RESEND_KEYS_RESERVED + KEYS_EXPECTED_MAX) * 100 + STREAM_BYTES_SPARE
+        < STREAM_BYTES_MAX
+);
 const _: () = assert!(CURSOR_FACTS_MAX <= CURSOR_SETTLE_MAX);
 const _: () = assert!(OWNED_RUN_MAX <= u8::MAX as usize);
 const _: () = assert!(DEAD_TARGETS_MAX <= TARGETS_MAX);

@@ -19,5 +19,8 @@ pub use method::Method;
 pub use reply_code::ReplyCode;
 pub use table::{Array, Decimal, Entries, Table, TableBuilder, Value};
 
+/// Begins the `x-dedup-key` that Flotilla's library generates for a message without an id.
+pub const RESEND_KEY_PREFIX: &str = "flotilla-resend:";
+
 #[cfg(test)]
 mod tests;

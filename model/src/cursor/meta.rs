@@ -1,4 +1,4 @@
-//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 3.
+//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 4.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
 //! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2; in kind 3 a
@@ -21,6 +21,8 @@ const WITH_META: u16 = 1;
 const WITH_IDS: u16 = 2;
 /// The version whose ids may name a trim or a TTL, and whose batches may begin or end a transaction.
 const WITH_TRIMS: u16 = 3;
+/// The version whose deduplication keys may be resend keys.
+const WITH_RESEND_KEYS: u16 = 4;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
@@ -247,6 +249,7 @@ fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
 
 fn version_of(metas: &[MessageMeta]) -> u16 {
     let needed = metas.iter().map(|meta| match meta.id {
+        _ if meta.once.is_some_and(Once::is_for_resend) => WITH_RESEND_KEYS,
         _ if meta.transaction.is_some() => WITH_TRIMS,
         None => WITH_META,
         Some(WantedId::Trimming { .. } | WantedId::NextIf(Condition { ttl: Some(_), .. })) => WITH_TRIMS,
@@ -270,7 +273,7 @@ impl Payload {
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
             (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new() }),
-            (Tag::Append, WITH_META..=WITH_TRIMS) => {
+            (Tag::Append, WITH_META..=WITH_RESEND_KEYS) => {
                 let (metas, batches) = self.body.split_last()?;
                 let metas = read_all(metas, batches.len()).filter(|metas| version_of(metas) <= header.version)?;
                 Some(Appended { batches, metas })

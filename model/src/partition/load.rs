@@ -2,10 +2,12 @@
 //! emptied, relocations bring its records, and one command brings the rest.
 //! Invariant: between the two commands the log takes no append, and its start stays.
 
+use std::collections::BTreeSet;
+
 use super::{Out, PartitionMachine, State, Write};
 use crate::apply::At;
 use crate::cursor::ackset::AckSetRefusal;
-use crate::stream::{Contents, Extent, Outline, StreamRefusal, UnmetCondition};
+use crate::stream::{Contents, Extent, Key, Outline, StreamRefusal, UnmetCondition};
 
 /// Leaves later appends room to count on.
 const OFFSET_MAX: i64 = i64::MAX / 2;
@@ -16,8 +18,13 @@ impl PartitionMachine {
         Outline { start, next, max_timestamp, max_timestamp_offset }
     }
 
+    /// Omits resend keys: no resend reaches the copy, whose cluster may be below storage level 6.
     pub fn contents(&self) -> Contents {
-        Contents { rows: self.stream.copied_rows(), recent: self.cursors.recent_keys().collect() }
+        let (omitted, recent): (Vec<_>, Vec<_>) = self.cursors.recent_keys().partition(|once| once.is_for_resend());
+        let omitted: BTreeSet<Key> = omitted.iter().map(|once| Key::Original(once.key)).collect();
+        let mut rows = self.stream.copied_rows();
+        rows.retain(|row| !omitted.contains(&row.key));
+        Contents { rows, recent }
     }
 
     pub(super) fn begin_load(&mut self, at: At, outline: Outline, out: &mut Out) -> Result<u64, StreamRefusal> {

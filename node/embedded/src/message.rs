@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
 use wire::amqp::method::basic;
-use wire::amqp::{ContentHeader, Properties, ShortStr, Table, TableBuilder, Value, frame};
+use wire::amqp::{ContentHeader, Properties, RESEND_KEY_PREFIX, ShortStr, Table, TableBuilder, Value, frame};
 
 use crate::error::{Error, Result};
 use crate::limits::{BODY_BYTES_MAX, FRAME_BYTES_MAX};
@@ -186,7 +186,7 @@ impl Message {
 /// 128 random bits. Each `RandomState` has a seed of its own, so the library needs no crate for them.
 fn random_key() -> String {
     let state = RandomState::new();
-    format!("{:016x}{:016x}", state.hash_one(0_u8), state.hash_one(1_u8))
+    format!("{RESEND_KEY_PREFIX}{:016x}{:016x}", state.hash_one(0_u8), state.hash_one(1_u8))
 }
 
 impl From<Vec<u8>> for Message {

@@ -84,6 +84,15 @@ fn claim(delivered: When, count: Count) -> Change {
 }
 
 #[test]
+fn rules_that_adjust_pending_messages() {
+    let leases = Leases { adjusts_pending: true, ..Leases::default() };
+    let change = Change::Configure(Named(Rules { leases: Some(Box::new(leases)), ..Rules::default() }));
+    check("6/adjusted-leases", |golden| {
+        pin(golden, "Configure", &change);
+    });
+}
+
+#[test]
 fn commands() {
     check("4/stream-commands", |golden| {
         pin(golden, "Batch", &Batch(vec![Command::Begin, Command::Begin]));

@@ -235,7 +235,7 @@ fn an_undecodable_entry_changes_nothing() {
     };
     assert_eq!(log.apply(hostile(&[0, 0], 1)).0, Replied::Dead(DeadReason::Body));
     assert_eq!(log.apply(hostile(&[9, 0, 0], 1)).0, Replied::Dead(DeadReason::Body));
-    assert_eq!(log.apply(hostile(&[], 4)).0, Replied::Dead(DeadReason::Header("version 4".into())));
+    assert_eq!(log.apply(hostile(&[], 5)).0, Replied::Dead(DeadReason::Header("version 5".into())));
     let undecoded = Payload::command(Tag::CursorBatch, 0, Bytes::from_static(b"junk"));
     assert_eq!(log.apply(undecoded).0, Replied::Dead(DeadReason::Body));
     assert_eq!((log.machine.next_offset(), log.machine.cursor(0).cloned()), (0, before));

@@ -150,3 +150,16 @@ fn a_sealed_stream_neither_gains_nor_loses_a_record() {
     }
     assert_eq!(log.kept(), [0, 1]);
 }
+
+#[test]
+fn a_resend_key_finds_its_record_survives_a_restart_and_is_not_copied() {
+    let mut log = Log::with(StreamLimits::default());
+    let once = Some(Once::for_resend(7, log.now + 1_000));
+    for _resent in 0..2 {
+        log.append_with(1, MessageMeta { id: Some(WantedId::Next), once, ..MessageMeta::default() });
+    }
+    assert_eq!(log.kept(), [0]);
+    log.assert_restores();
+    let Contents { rows, recent } = log.machine.contents();
+    assert!(recent.is_empty() && rows.iter().all(|row| row.key != Key::Original(7)));
+}

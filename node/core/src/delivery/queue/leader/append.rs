@@ -7,6 +7,8 @@
 //!
 //! Invariant: a message is rejected for the queue's length only while no append is in flight, and after consumers have
 //! taken what they can. A queue that rejects publishes therefore appends in rounds.
+mod headers;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use model::controller::topology::{LogKind, LogOperation, Overflow};
 use model::cursor::{DeadLetterMeta, MessageMeta, Once};
+use model::level::Level;
 use model::limits::CURSOR_BYTES_PUBLISHED;
 use model::machine::AppendError;
 use model::planted::{self, Bug};
@@ -157,7 +160,16 @@ impl ServedLog {
             Some(WantedId::NextIf(_)) => self.local.raft().partition(|machine| machine.stream().limits().window_ms),
             _ => arguments.dedup_ms.or(id.map(|_| DEDUP_MS)),
         });
-        let once = window.zip(options.key).map(|(window, key)| Once { until: now_ms.saturating_add(window), key });
+        let once = window.zip(options.key).map(|(window, key)| {
+            let is_for_resend = headers::has_resend_key(arrival, self.queue.kind())
+                && self.context.image.borrow().require(Level::V6).is_ok();
+            if is_for_resend {
+                // The key must outlast a failover, however short the configured window is.
+                Once::for_resend(key, now_ms.saturating_add(window.max(DEDUP_MS)))
+            } else {
+                Once { until: now_ms.saturating_add(window), key }
+            }
+        });
         let id = id.map(|id| self.needed_of(id));
         MessageMeta {
             ordinal: 0,
