@@ -115,6 +115,11 @@ impl From<SentCondition> for Condition {
 }
 
 impl Condition {
+    /// Returns a condition that never holds. An append with it only reports whether the record is a duplicate.
+    pub fn unsatisfiable(self) -> Self {
+        Self { expected_offset: Some(-1), ..self }
+    }
+
     pub(crate) fn write(&self, out: &mut BytesMut) {
         let fields = [
             self.key.is_some(),

@@ -57,3 +57,30 @@ async fn a_probe_that_asks_only_for_a_trace_is_answered_and_has_no_effect() {
     let mut other = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     assert_eq!(other.request(Message::new("orders", "")).unwrap().json()["seq"], 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_matching_subject_fails_an_expected_sequence_and_a_retry_is_a_duplicate() {
+    let node = start_with_doors(Formats::OURS).await;
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    client.ask("STREAM.CREATE.orders", &json!({"subjects": ["orders.>"]}));
+    let inbox = client.inbox();
+
+    // Two writers compete for each of 48 orders, and then all repeat their messages.
+    for is_retry in [false, true] {
+        for writer in 0..96 {
+            let order = writer / 2;
+            let headers = format!(
+                "Nats-Msg-Id: {writer}\r\nNats-Expected-Last-Subject-Sequence: 0\r\n\
+                 Nats-Expected-Last-Subject-Sequence-Subject: orders.{order}.*"
+            );
+            let message = Message::new(&format!("orders.{order}.{writer}"), "");
+            client.publish(&message.with_headers(&headers).replying_to(&inbox));
+            client.publish(&Message::new("orders.viewed", ""));
+        }
+        let acks = (0..96).map(|_| client.receive().unwrap().json());
+        let (stored, rejected): (Vec<_>, Vec<_>) = acks.partition(|ack| ack["error"].is_null());
+        assert_eq!(stored.len(), 48, "{rejected:?}");
+        assert!(stored.iter().all(|ack| ack.get("duplicate").is_some() == is_retry), "{stored:?}");
+        assert!(rejected.iter().all(|ack| ack["error"]["err_code"] == 10071), "{rejected:?}");
+    }
+}

@@ -123,7 +123,8 @@ impl SubjectSession {
         }))
     }
 
-    /// Looks for the last message of the expected subject, and appends on condition that no further one has come.
+    /// Looks for the last message of the expected subject, and appends on condition that no further one has come. The
+    /// leader lets messages of other subjects pass (`delivery/queue/leader/append/expectations.rs`).
     async fn store_checked(
         &self,
         stream: &Permit<Write, StreamHandle>,
@@ -142,22 +143,46 @@ impl SubjectSession {
             drop(one_of_few);
             let next = found.entries.first().map_or(0, |last| last.position.offset + 1);
             if storing.last_of_subject != Some(next) {
-                return unmet(UnmetCondition::Unexpected(next));
+                return self.reject_unless_duplicate(stream, message, storing, condition, next).await;
             }
 
             let condition = match (condition.of_key, condition.expected_offset) {
                 (Some(_), _) => Condition { of_key: Some(KeyEnd { next, checked }), ..condition },
-                (None, Some(expected)) if expected != checked => return unmet(UnmetCondition::Unexpected(checked)),
+                (None, Some(expected)) if expected != checked => {
+                    return self.reject_unless_duplicate(stream, message, storing, condition, checked).await;
+                }
                 (None, _) => Condition { expected_offset: Some(checked), ..condition },
             };
             match self.append_message(stream, message, storing.id.as_deref(), condition)?.await {
                 Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(
                     UnmetCondition::Unchecked | UnmetCondition::Unexpected(_),
                 )))) => {}
+                // The leader made the message depend on an earlier publish, which was rejected.
+                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::WrongLastMessageId))))
+                    if storing.last_id.is_none() => {}
                 outcome => return outcome,
             }
         }
         unmet(UnmetCondition::Unchecked)
+    }
+
+    /// Reports that the last sequence is `actual`, unless the message is a retry. The first copy of a retried message
+    /// has itself changed the sequence, and its publisher must not conclude that nothing was stored.
+    async fn reject_unless_duplicate(
+        &self,
+        stream: &Permit<Write, StreamHandle>,
+        message: Message<'_>,
+        storing: &StoreOptions,
+        condition: Condition,
+        actual: i64,
+    ) -> Outcome {
+        if let Some(id) = storing.id.as_deref() {
+            match self.append_message(stream, message, Some(id), condition.unsatisfiable())?.await {
+                Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unexpected(_))))) => {}
+                outcome => return outcome,
+            }
+        }
+        unmet(UnmetCondition::Unexpected(actual))
     }
 
     fn append_message(

@@ -21,6 +21,9 @@ pub(crate) struct QueueHandle {
     /// Serializes appends to a queue that rejects publishes beyond its length limit, so that no concurrent append
     /// invalidates the length check.
     pub admitting: tokio::sync::Mutex<()>,
+    /// Shared by the appends in flight, and held exclusively while the leader checks what publishes expect of other
+    /// subjects.
+    pub appending: Arc<tokio::sync::RwLock<()>>,
     /// The last appends of earlier leaders, by which this leader recognizes a resent publish.
     recent: Mutex<Arc<RecentAppends>>,
     stats: Mutex<LeaderStats>,
@@ -96,6 +99,7 @@ impl QueueHandle {
         let handle = Self {
             commands,
             admitting: tokio::sync::Mutex::default(),
+            appending: Arc::default(),
             recent: Mutex::default(),
             stats: Mutex::default(),
             meter: Mutex::default(),

@@ -7,6 +7,7 @@
 //!
 //! Invariant: a message is rejected for the queue's length only while no append is in flight, and after consumers have
 //! taken what they can. A queue that rejects publishes therefore appends in rounds.
+mod expectations;
 mod headers;
 
 use std::collections::VecDeque;
@@ -215,14 +216,14 @@ impl ServedLog {
         self.append_all(arrivals.collect())
     }
 
-    fn append_all(self: Arc<Self>, mut arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
+    fn append_all(self: Arc<Self>, arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
         if let Some(max) = self.refuses_beyond() {
             return Box::pin(self.append_within(arrivals, max));
         }
 
-        let taken = self.queue_some(&mut arrivals, None);
+        let appending = expectations::append(self.clone(), arrivals);
         Box::pin(async move {
-            let outcomes = committed(&self, taken).await;
+            let outcomes = appending.await;
             // The recount returns after the leader loop has processed these messages, so the publisher's next command
             // sees the length limit enforced.
             if Length::max_of(&self.rules()).is_some() {
