@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use node_core::access::Describe;
 use node_core::delivery::{PullError, StreamError};
 use node_core::subjects::{PushClaim, PushConsumer};
@@ -26,6 +27,8 @@ const WINDOW_BYTES: usize = 1 << 20;
 const AGAIN: Duration = Duration::from_secs(1);
 /// How often a subscription checks whether the claim of another subscription has ended.
 const CLAIM_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a client that does not read may hold back the other subscribers. The check runs at the same interval.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: PushConsumer) {
     let is_wanted = || !subscriber.counts.is_over() && *client.is_here.borrow();
@@ -38,6 +41,7 @@ pub async fn run(client: &Client, subscriber: Arc<Subscriber>, id: u64, source: 
                     sleep(CLAIM_INTERVAL).await;
                 }
             }
+            Ok(Ended::Stalled) => sleep(AGAIN).await,
             Err(failure) if failure.is_gone() => break,
             // A right may be given later, and a full cursor drained.
             Err(_) => sleep(AGAIN).await,
@@ -52,6 +56,8 @@ enum Ended {
     NotForThis,
     /// Another subscription takes the messages.
     Claimed,
+    /// The client does not read, so another subscription should take the messages.
+    Stalled,
 }
 
 async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: &PushConsumer) -> Result<Ended> {
@@ -87,12 +93,27 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
     let pushed = tokio::select! {
         biased;
         pushed = deliver(&flow, &consumer, subscriber, claim.as_ref()) => pushed,
+        () = stalled(&flow, claim.as_ref()) => Ok(Ended::Stalled),
         () = flow.beat(push.idle_heartbeat) => Ok(Ended::NotForThis),
     };
     match pushed {
         Ok(ended) => Ok(ended),
         Err(StreamError::NotPulled(PullError::Reconfigured)) => Ok(Ended::Reconfigured),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns when the client that holds `claim` has stopped reading, and another subscriber can take over.
+async fn stalled(flow: &Flow<'_>, claim: Option<&PushClaim>) {
+    let Some(claim) = claim else { return std::future::pending().await };
+    loop {
+        let before = flow.sent.lock().sequences;
+        sleep(STALL_TIMEOUT).await;
+        let Sent { sequences, stalled_by, .. } = flow.sent.lock().clone();
+        let is_behind = stalled_by.is_some() || flow.client.output.wait_for_space().now_or_never().is_none();
+        if is_behind && sequences == before && claim.has_successor(flow.inbox.subject()) {
+            return;
+        }
     }
 }
 

@@ -32,6 +32,13 @@ impl PushClaim {
         self.nodes().iter().any(|node| *node < self.subjects.node_id())
     }
 
+    /// Whether `subject` has another subscriber, which could take over the claim.
+    pub fn has_successor(&self, subject: &str) -> bool {
+        let state = self.subjects.0.state.read();
+        let audience = state.table.exactly(&self.interest.vhost, subject);
+        audience.is_some_and(|it| it.subscribers.locals.len() + it.subscribers.nodes.len() > 1)
+    }
+
     fn nodes(&self) -> Vec<NodeId> {
         claimants(&self.subjects, &self.subjects.0.state.read(), &self.interest.vhost, &self.consumer)
     }
