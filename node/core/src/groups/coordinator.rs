@@ -8,6 +8,7 @@ mod former_epochs;
 mod late_requests;
 mod markers;
 mod re2;
+mod rejected_ends;
 pub(super) mod subscriptions;
 mod timers;
 mod transactions;

@@ -1,5 +1,6 @@
 //! Transactions through the entries of their room, on one real node in paused time.
 mod abandoned_tests;
+mod end_tests;
 mod limit_tests;
 
 use model::assign::TopicPartition;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::late_requests::ProducerConnections;
 use super::timers::{RETRY, milliseconds};
 use super::volatile::Alarm;
-use super::{After, Coordinator};
+use super::{After, Coordinator, rejected_ends};
 use crate::base::epoch_of;
 use crate::peer::clock::TOLERANCE_MS;
 use crate::router::shard::{CoordinatorError, ReplySender, TransactionRequest};
@@ -186,13 +186,20 @@ impl Coordinator {
     pub(super) fn follow_change(
         &mut self,
         admitted: Admitted,
-        changed: Result<Changed, TransactionCode>,
+        mut changed: Result<Changed, TransactionCode>,
         now: Instant,
     ) {
         let TransactionRequest { id, change, connection } = &admitted.request;
         self.transaction_changed(id, now);
         if let (TransactionChange::Init(_), Ok(_), Some(connection)) = (change, changed, connection) {
             self.transactions.connections.insert(id.clone(), ProducerConnections::using(*connection));
+        }
+        if let (TransactionChange::End(end), Err(code), Some(connection)) = (change, changed, connection)
+            && !end.raises_epoch
+        {
+            let intent = self.transactions.connections.get(id).and_then(|known| known.intent(*connection));
+            let response = self.read_transaction(id, |known| rejected_ends::response(known, end, intent, code));
+            changed = response.unwrap_or(changed);
         }
 
         if changed == Err(TransactionCode::ConcurrentTransactions) && now < admitted.held_until {
