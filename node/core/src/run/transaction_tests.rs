@@ -156,6 +156,24 @@ async fn batches_keep_their_order_and_the_next_transaction_follows_the_markers_w
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_producer_of_the_newer_protocol_begins_with_sequence_zero() {
+    let node = serving(SimDisk::new(1)).await;
+    let mut client = Client::new(&node, true).await;
+    let gap = crate::base::Error::Rejected(model::machine::AppendError::OutOfOrderSequence { first: 1, last: -1 });
+    assert_eq!(client.send(ID, 0, 1).await, Err(TransactionError::Log(gap)));
+
+    // In partition 1, the second batch is admitted before the first is applied.
+    for index in [0, 1] {
+        let sent = [0, 1].map(|sequence| client.send(ID, index, sequence));
+        assert_eq!(futures::future::join_all(sent).await, [Ok(0), Ok(1)]);
+    }
+    client.end(Outcome::Commit).await.unwrap();
+    settle().await;
+    assert!(client.open_partitions().is_empty());
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_batch_of_a_new_producer_overtakes_one_that_is_to_be_sent_again() {
     let node = serving(SimDisk::new(1)).await;
     let client = Client::new(&node, false).await;

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use model::coordinator::transaction::{Participants, TransactionCode};
 use model::machine::{AppendError, TransactionRefusal};
 use model::record::BatchFacts;
-use model::transaction::{Begin, ProducerEpoch, digest};
+use model::transaction::{Begin, End, Outcome, ProducerEpoch, digest};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -19,7 +19,7 @@ use super::{TransactionError, topic_partition};
 use crate::access::{Permit, TransactionalId, Write};
 use crate::base::{Error, PartitionRef};
 use crate::groups::{CoordinatorError, Groups};
-use crate::log::{AppendRequest, AppendResult};
+use crate::log::{AppendRequest, AppendResult, Log};
 use crate::router::AppendBudget;
 use crate::router::budget::Admission;
 use crate::rpc::transactions::{ITEMS_PER_QUESTION, Verification};
@@ -97,6 +97,7 @@ struct Writer {
 struct Waiting {
     request: AppendRequest,
     sequence: i32,
+    is_v2: bool,
     reply_to: oneshot::Sender<Result<Appending, TransactionError>>,
     _admission: Admission,
 }
@@ -164,7 +165,10 @@ impl Groups {
         // The lock is held to the end, or a new batch could reach the log before these.
         let mut lists = self.0.unverified.lists.lock();
         let key = (partition, writer);
-        for Waiting { request, sequence, reply_to, .. } in lists.waiting.remove(&key).unwrap_or_default() {
+        for Waiting { request, sequence, is_v2, reply_to, .. } in lists.waiting.remove(&key).unwrap_or_default() {
+            if is_v2 && sequence != 0 && verdict.is_ok() && !self.knows_producer(partition, writer.producer.id) {
+                require_sequence_zero(&self.0.log, partition, writer.producer);
+            }
             let appending = verdict.clone().and_then(|begin| self.append_in_transaction(request, begin));
             match &appending {
                 // The later batches may have come after the coordinator's refusal, and belong to a new transaction.
@@ -250,7 +254,7 @@ impl TransactionalProduce {
         }
         let (reply_to, released) = oneshot::channel();
         let request_timeout = request.timeout;
-        list.push(Waiting { request, sequence, reply_to, _admission: admission });
+        list.push(Waiting { request, sequence, is_v2: self.is_v2, reply_to, _admission: admission });
 
         let appending = async move { released.await.unwrap_or(Err(TransactionError::Unverified))?.await };
         Ok(timeout(request_timeout, appending).map(|in_time| in_time.unwrap_or(Err(Error::Timeout.into()))).boxed())
@@ -279,6 +283,16 @@ impl Drop for TransactionalProduce {
             join_all(questions).await;
         }));
     }
+}
+
+/// Makes a partition reject the producer's batches until sequence number 0 arrives, with which each transaction of the
+/// newer protocol begins (KAFKA-18202). Only apply can tell, because that batch may be on its way into the log.
+///
+/// No transaction has the number 0, so this marker ends nothing and takes no offset. It only records the epoch.
+fn require_sequence_zero(log: &Log, partition: PartitionRef, producer: ProducerEpoch) {
+    let end = End { number: 0, outcome: Outcome::Abort, next_epoch: producer.epoch };
+    // The call enqueues the marker ahead of the batch, whose own outcome reports a failure of the partition.
+    drop(log.end_transaction(partition, producer, end, 0));
 }
 
 async fn verify_batches(groups: &Groups, verification: Verification, writer: Writer, partitions: &[PartitionRef]) {
