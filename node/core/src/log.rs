@@ -56,6 +56,7 @@ use crate::base::Base;
 pub use crate::rpc::tools::{LabelledRecord, LastDeath, LogState, RecordFilter, RecordView, ReplicaState, Uncommitted};
 pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
+pub use duplicates::append_checking_duplicate;
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
 pub use read::bytes_of;
 pub(crate) use read::{bounds, placed, placed_in};

@@ -137,6 +137,23 @@ async fn an_idempotent_producer_is_deduplicated_and_kept_in_order() {
 }
 
 #[tokio::test]
+async fn new_records_with_a_used_sequence_number_are_not_acknowledged() {
+    let node = start().await;
+    node.topic("t", 1).await;
+    let mut client = node.client().await;
+    let init = InitProducerIdRequest { producer_id: -1, producer_epoch: -1, ..Default::default() };
+    let id = client.call(4, &init).await.producer_id;
+    for (timestamp_ms, value, expected) in
+        [(1, "old", ErrorCode::None), (2, "new", ErrorCode::OutOfOrderSequenceNumber), (3, "old", ErrorCode::None)]
+    {
+        let mut builder = BatchBuilder::new(Compression::None).producer(id, 0, 0);
+        builder.push(timestamp_ms, None, Some(value.as_bytes()));
+        assert_eq!(code(&mut client, 9, &produce("t", 0, builder.build().unwrap())).await, Some(expected), "{value}");
+    }
+    assert_eq!(end_offset(&mut client, "t").await, 1);
+}
+
+#[tokio::test]
 async fn large_batches_pass_where_the_budget_is_small() {
     const MIB: usize = 1 << 20;
     let node = start_with(|config| config.limits.request_memory_bytes = 4 * MIB).await;

@@ -1,17 +1,53 @@
-//! Checks whether a transactional batch that apply has found to be a duplicate is really a retry.
+//! Checks whether a batch that apply has found to be a duplicate is really a retry.
 //! Apply compares only sequence numbers, and some producers reuse those of a batch that they have abandoned.
 //! Invariant: the check reads only replicated state and the log, so every leader comes to the same result.
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use model::machine::AppendError;
-use model::record::LiveBatch;
+use model::record::{BatchFacts, LiveBatch};
 use wire::kafka::batch::{Batch, BatchError, Record};
 
 use super::Log;
 use super::read::bounds;
-use super::types::Step;
+use super::types::{AppendRequest, AppendResult, Step};
 use crate::base::{Error, PartitionRef};
 use crate::message::BATCH_BYTES_MAX;
 use crate::router::LocalPartition;
+
+/// As [`Log::try_append`], for a Kafka batch outside a transaction. A duplicate whose records differ from the original
+/// is rejected as out of order. kafkajs sends such a batch after a `send()` has failed.
+pub fn append_checking_duplicate(
+    log: &Log,
+    request: AppendRequest,
+) -> Result<BoxFuture<'static, Result<AppendResult, Error>>, Error> {
+    let partition = request.partition;
+    let idempotent = request.batches.first().filter(|batch| BatchFacts::read(batch).is_ok_and(|of| of.has_producer()));
+    let Some(batch) = idempotent.cloned() else { return log.try_append(request) };
+
+    let appending = log.try_append(request)?;
+    let log = log.clone();
+    Ok(Box::pin(async move {
+        let appended = appending.await?;
+        if appended.is_duplicate {
+            Box::pin(check_retry(&log, partition, batch, appended.base_offset)).await?;
+        }
+        Ok(appended)
+    }))
+}
+
+/// If retention or compaction has removed records of the original at `offset`, the batch counts as a retry.
+async fn check_retry(log: &Log, partition: PartitionRef, mut batch: Bytes, offset: i64) -> Result<(), Error> {
+    let batch = Batch::take(&mut batch).map_err(|_| Error::Rejected(AppendError::InvalidRecord))?;
+    let local = log.led(partition, None)?;
+    let Some(stored) = log.stored_batch(&local, offset).await? else { return Ok(()) };
+    if stored.header().record_count != batch.header().record_count || have_same_records(&stored, &batch) {
+        return Ok(());
+    }
+
+    let first = batch.header().base_sequence;
+    let last = first.wrapping_add(batch.header().last_offset_delta) & i32::MAX;
+    Err(Error::Rejected(AppendError::OutOfOrderSequence { first, last }))
+}
 
 impl Log {
     /// Whether the producer's open transaction holds the records of `batch` at `offset`.

@@ -141,7 +141,7 @@ fn append_all(
             Some(transaction) => {
                 transaction.try_append(request).map(Queued::Transactional).map_err(|error| failure(call, error))
             }
-            None => Ok(Queued::Plain(call.rooms().log.try_append(request)?)),
+            None => Ok(Queued::Plain(log::append_checking_duplicate(&call.rooms().log, request)?)),
         }
     };
     let mut refusals = call.client.refusals.lock();
