@@ -1,4 +1,4 @@
-"""An EndTxn that arrives after its retry must not end the producer's next transaction (Jepsen's finding in Kafka).
+"""An EndTxn that arrives after its retry must not end the producer's next transaction (KAFKA-17754).
 Nor may a batch that the producer has abandoned replace a batch of its next transaction.
 
 confluent-kafka reaches a cluster of one node through a proxy, which holds a request back and hangs up on the client.
@@ -17,6 +17,7 @@ from confluent_client import COMMON, Client
 from plan import BOOTSTRAP, Report, create, expect, topic_name
 
 PRODUCE = struct.pack(">h", 0)
+ADD_PARTITIONS = struct.pack(">h", 24)
 END_TXN = struct.pack(">h", 26)
 TIMEOUT_S = 30
 
@@ -148,6 +149,27 @@ def abandoned_batch(client, proxy, values, is_late):
     return len(values)
 
 
+def abort_after_lost_add(client, proxy):
+    """The connection breaks during AddPartitionsToTxn, and the producer aborts a transaction that never opened."""
+    topic, producer = new_producer(client, proxy, {})
+    producer.list_topics(topic, TIMEOUT_S)
+    wanted = []
+    for pause_s in (0.02, 0.1, 0.3):
+        producer.begin_transaction()
+        proxy.api_to_hold = ADD_PARTITIONS
+        producer.produce(topic, b"aborted")
+        proxy.held.get(timeout=TIMEOUT_S)
+        time.sleep(pause_s)
+        producer.abort_transaction(TIMEOUT_S)
+
+        wanted.append(str(pause_s).encode())
+        producer.begin_transaction()
+        producer.produce(topic, wanted[-1])
+        producer.commit_transaction(TIMEOUT_S)
+    expect("committed records", [value for _, value in client.read_committed(topic, len(wanted))], wanted)
+    return len(wanted)
+
+
 def main():
     client, proxy = Client(), Proxy()
     commit, abort = Producer.commit_transaction, Producer.abort_transaction
@@ -157,6 +179,7 @@ def main():
     report.check("reused-sequence", lambda: abandoned_batch(client, proxy, [b"debit"], is_late=False))
     report.check("larger-batch", lambda: abandoned_batch(client, proxy, [b"debit", b"credit"], is_late=False))
     report.check("late-batch", lambda: abandoned_batch(client, proxy, [b"debit"], is_late=True))
+    report.check("lost-add", lambda: abort_after_lost_add(client, proxy))
     report.finish()
 
 

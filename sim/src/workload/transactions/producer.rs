@@ -26,6 +26,8 @@ const ABORT_DELAY_MS: Range<u64> = 0..150;
 const BATCH_DELAY_MS: Range<u64> = 100..1_500;
 /// How long a stalled producer outlasts its transaction's timeout.
 const OVERTIME: Duration = Duration::from_millis(500);
+/// One in so many transactions is followed by an EndTxn that must end nothing.
+const EXTRA_END_INTERVAL: usize = 7;
 
 /// What becomes of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,6 +78,7 @@ impl Producer {
     pub async fn transact(&mut self, records: Vec<Record>, offset: Option<i64>) -> bool {
         let batches = self.history.borrow_mut().groups.transactions.begin(self.session.id.as_str(), records);
         let ending = self.choose_ending();
+        let commit = self.session.end_request(Outcome::Commit);
         let played = match ending {
             Ending::HeldBatches => Box::pin(self.abort_beside(&batches)).await.map(|()| false),
             _ => Box::pin(self.play(&batches, offset, ending)).await,
@@ -84,7 +87,30 @@ impl Producer {
             self.count("transaction refused");
             self.session.init().await;
         }
+
+        let number = batches[0][0].transaction;
+        let has_ended = played.is_ok() && matches!(ending, Ending::Commit | Ending::Abort);
+        if has_ended && (number + 1).is_multiple_of(EXTRA_END_INTERVAL) && now() < heal_time() {
+            Box::pin(self.send_extra_end(number, &commit)).await;
+        }
         played.unwrap_or(false)
+    }
+
+    /// Follows the transaction `number`, which `commit` has committed or would have committed.
+    async fn send_extra_end(&mut self, number: usize, commit: &EndTxnRequest) {
+        match self.session.protocol {
+            Protocol::V1 => match self.session.abort_after_failed_add(number.is_multiple_of(2)).await {
+                Ok(()) => self.count("abort followed a failed add"),
+                Err(_) => self.session.init().await,
+            },
+            Protocol::V2 => {
+                // If the transaction was aborted, the checkers reject this confirmation.
+                if self.session.end_as_recovered(commit).await {
+                    self.note_confirmed(number);
+                    self.count("commit repeated with the older protocol");
+                }
+            }
+        }
     }
 
     fn choose_ending(&mut self) -> Ending {

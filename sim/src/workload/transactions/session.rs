@@ -41,6 +41,8 @@ const OFFSET_FETCH_VERSION: i16 = 8;
 const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 const NO_PRODUCER: ProducerEpoch = ProducerEpoch { id: -1, epoch: -1 };
+/// No transaction reaches this sequence number, so a batch that has it is out of order whenever it arrives.
+const OVERTAKING_SEQUENCE: i32 = 1_000_000;
 
 /// The values of `transaction.version`. In the second, writes add themselves and each end raises the epoch (KIP-890).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,6 +74,7 @@ enum Target {
 pub struct Refusal {
     /// Whether an earlier copy of the request may have taken effect.
     pub is_of_retry: bool,
+    code: Option<ErrorCode>,
 }
 
 /// What a producer puts into a record.
@@ -171,6 +174,9 @@ impl Session {
     pub async fn write(&mut self, batch: &[RecordId]) -> Result<(), Refusal> {
         let topic = self.add_partition(batch).await?;
         Box::pin(self.deliver_late_batch(topic)).await;
+        if self.protocol == Protocol::V2 && self.producer.epoch == 0 && self.sequences.is_empty() {
+            Box::pin(self.overtake_first_batch(topic)).await;
+        }
         let contents = self.contents(batch);
         let base_offset = self.send(topic, &contents).await?;
         for (id, offset) in batch.iter().zip(base_offset..) {
@@ -225,20 +231,60 @@ impl Session {
     async fn add_partition(&mut self, batch: &[RecordId]) -> Result<&'static str, Refusal> {
         let topic = self.history.borrow().groups.transactions.record(batch[0]).topic;
         if self.protocol == Protocol::V1 && self.added.insert(topic) {
-            let name = Str::from_static(topic);
-            let request = AddPartitionsToTxnRequest {
-                v3_and_below_transactional_id: self.id.clone(),
-                v3_and_below_producer_id: self.producer.id,
-                v3_and_below_producer_epoch: self.producer.epoch,
-                v3_and_below_topics: vec![AddPartitionsToTxnTopic { name, partitions: vec![0], ..Default::default() }],
-                ..Default::default()
-            };
+            let request = self.add_request(topic);
             self.ask(Target::Coordinator, ADD_VERSION, &request, |response| {
                 response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
             })
             .await?;
         }
         Ok(topic)
+    }
+
+    fn add_request(&self, topic: &'static str) -> AddPartitionsToTxnRequest {
+        let name = Str::from_static(topic);
+        AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: self.id.clone(),
+            v3_and_below_producer_id: self.producer.id,
+            v3_and_below_producer_epoch: self.producer.epoch,
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic { name, partitions: vec![0], ..Default::default() }],
+            ..Default::default()
+        }
+    }
+
+    /// Reconnects and, like librdkafka, aborts without retrying an AddPartitionsToTxn that was lost or rejected.
+    pub async fn abort_after_failed_add(&mut self, is_lost: bool) -> Result<(), Refusal> {
+        self.client = new_client();
+        if !is_lost {
+            let request = self.add_request(ORDERS);
+            let _not_retried = Box::pin(self.call(Target::Coordinator, ADD_VERSION, &request)).await;
+        }
+
+        let aborted = self.end(Outcome::Abort).await;
+        if aborted.as_ref().is_err_and(|refusal| refusal.code == Some(ErrorCode::InvalidTxnState)) {
+            let words = format!("L13 TransactionsEnd: an abort of {} gets a fatal error", self.id.as_str());
+            self.history.borrow_mut().violate(now(), words);
+        }
+        aborted
+    }
+
+    /// Sends an EndTxn with the older protocol, as Flink does after a recovery. Returns whether it succeeds.
+    pub async fn end_as_recovered(&mut self, request: &EndTxnRequest) -> bool {
+        let version = Protocol::V1.commit_version();
+        self.ask(Target::Coordinator, version, request, |response| response.error_code).await.is_ok()
+    }
+
+    /// Sends a batch that has overtaken the producer's first batch for the topic.
+    async fn overtake_first_batch(&mut self, topic: &'static str) {
+        self.sequences.insert(topic, OVERTAKING_SEQUENCE);
+        let request = self.produce_request(topic, &[Content { key: Some("early".to_owned()), value: String::new() }]);
+        self.sequences.remove(topic);
+
+        let version = self.protocol.produce_version();
+        let response = Box::pin(self.call(Target::Leader(topic), version, &request)).await;
+        if response.is_ok_and(|response| produce::outcome(&response).0 == 0) {
+            let words = format!("S12 ProducedOnce: a batch of {} overtakes its first batch", self.id.as_str());
+            self.history.borrow_mut().violate(now(), words);
+        }
     }
 
     fn contents(&self, batch: &[RecordId]) -> Vec<Content> {
@@ -317,7 +363,7 @@ impl Session {
         Some(Held { client, node, version: self.protocol.commit_version(), request: self.end_request(outcome) })
     }
 
-    fn end_request(&self, outcome: Outcome) -> EndTxnRequest {
+    pub fn end_request(&self, outcome: Outcome) -> EndTxnRequest {
         EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.producer.id,
@@ -339,19 +385,20 @@ impl Session {
         let mut is_of_retry = false;
         loop {
             let response = Box::pin(self.call(target, version, request)).await.ok();
-            match (response.as_ref().map(&code).and_then(ErrorCode::from_i16), response) {
+            let code = response.as_ref().map(&code).and_then(ErrorCode::from_i16);
+            match (code, response) {
                 (Some(ErrorCode::None), Some(response)) => return Ok(response),
                 (Some(InvalidProducerEpoch | InvalidProducerIdMapping | InvalidTxnState | ProducerFenced), _)
-                | (Some(ErrorCode::TransactionAbortable), _) => return Err(Refusal { is_of_retry }),
+                | (Some(ErrorCode::TransactionAbortable), _) => return Err(Refusal { is_of_retry, code }),
                 (Some(ErrorCode::UnknownProducerId), _) if is_rewound => {
                     self.history.borrow_mut().count("reused sequence rejected");
-                    return Err(Refusal { is_of_retry });
+                    return Err(Refusal { is_of_retry, code });
                 }
                 // An instance has one batch in flight and skips no sequence number, so a retry must be acknowledged.
                 (Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId), _) => {
                     let words = format!("S12 ProducedOnce: a batch of {} is out of order", self.id.as_str());
                     self.history.borrow_mut().violate(now(), words);
-                    return Err(Refusal { is_of_retry });
+                    return Err(Refusal { is_of_retry, code });
                 }
                 (Some(ErrorCode::UnstableOffsetCommit), _) => self.history.borrow_mut().count("offset found unstable"),
                 (Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::ConcurrentTransactions), _) => {}
