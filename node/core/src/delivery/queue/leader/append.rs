@@ -165,8 +165,10 @@ impl ServedLog {
             let is_for_resend = headers::has_resend_key(arrival, self.queue.kind())
                 && self.context.image.borrow().require(Level::V6).is_ok();
             if is_for_resend {
-                // The key must outlast a failover, however short the configured window is.
-                Once::for_resend(key, now_ms.saturating_add(window.max(DEDUP_MS)))
+                // A gateway's key must outlast a failover, however short the stream's window is. The library's key is
+                // a header, which a consumer may publish again after the queue's window.
+                let window = if id.is_some() { window.max(DEDUP_MS) } else { window };
+                Once::for_resend(key, now_ms.saturating_add(window))
             } else {
                 Once { until: now_ms.saturating_add(window), key }
             }
