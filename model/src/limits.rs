@@ -1,5 +1,6 @@
 //! Every limit of the replicated model, each with its reason. They are part of what replicated data means:
 //! changing one that apply reads changes the result of old entries, so it needs a new command version.
+//! A limit on something that accumulates also needs an entry in `capacity`, which reports it before it is reached.
 
 /// Longest topic name, bytes. Kafka's rule: name + "-" + partition must fit a 255-byte file name.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -232,8 +233,10 @@ pub const KEY_READ_MAX: usize = 1_024;
 pub const CURSOR_WAKE_PER_APPLY_MAX: usize = 1_024;
 /// Virtual hosts of a cluster.
 pub const VHOSTS_MAX: usize = 1_000;
-/// Policies of a virtual host: each is matched against each of its queues.
-pub const POLICIES_MAX: usize = 100;
+/// Policies of a virtual host. NServiceBus creates one for each queue. Every node compiles each pattern.
+pub const POLICIES_MAX: usize = 5_000;
+/// The same limit for the commands of storage level 5 and below.
+pub const LEVEL5_POLICIES_MAX: usize = 100;
 /// Deduplication keys of one log, about 100 bytes each.
 pub const RECENT_KEYS_MAX: usize = 64 * 1024;
 /// Further slots, for the keys by which a log recognizes the resend of a message without an id.

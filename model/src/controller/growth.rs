@@ -261,7 +261,11 @@ impl Image {
                 let known = vhost.policies.get(name.as_str()).map_or(0, |known| bytes(known, known.declared.as_ref()));
                 bytes(policy, Some(declared)).saturating_sub(known)
             }
-            (TopologyChange::SetPolicySparingClassic(name, policy, declared), Some(_)) => {
+            (
+                TopologyChange::SetPolicySparingClassic(name, policy, declared)
+                | TopologyChange::PutPolicy(name, policy, declared),
+                Some(_),
+            ) => {
                 let section = stored(&Named(("policies_sparing_classic", &command.vhost, name)));
                 2 * stored(name) + stored(policy) + stored(declared) + 2 * section
             }

@@ -41,6 +41,7 @@ use crate::controller::placement::Terms;
 use crate::controller::{Image, Outcome};
 use crate::exchange::{Args, Binding, Destination, ExchangeKind, HashOn, Table};
 use crate::ids::{GroupId, NodeId, TopicId};
+use crate::limits::{LEVEL5_POLICIES_MAX, POLICIES_MAX};
 use crate::named::Named;
 use crate::shared::{SharedMap, SharedMultiMap};
 
@@ -131,6 +132,9 @@ pub enum TopologyChange {
     AddSubjectsExchange,
     /// The command's virtual host does not count. Storage level 5.
     PutStrings(Named<PutStrings>),
+    /// Sets a policy within the higher limit on policies. A delivery limit spares classic queues, as with
+    /// [`TopologyChange::SetPolicySparingClassic`]. Storage level 6.
+    PutPolicy(String, Policy, Args),
 }
 
 /// A queue to create unless it exists.
@@ -386,7 +390,7 @@ impl Image {
             TopologyChange::AddVhost => self.add_vhost(&vhost),
             TopologyChange::AddVhostAs(metadata) => self.add_vhost_as(&vhost, metadata),
             TopologyChange::DropVhost => self.drop_vhost(&vhost),
-            TopologyChange::SetPolicy { name, policy } => self.set_policy(&vhost, &name, policy),
+            TopologyChange::SetPolicy { name, policy } => self.set_policy(&vhost, &name, policy, LEVEL5_POLICIES_MAX),
             TopologyChange::DropPolicy { name } => self.drop_policy(&vhost, &name),
             TopologyChange::DeclareQueueApart(new, _) if self.would_take_topic(&vhost, &new.name) => {
                 Err(TopologyError::AccessRefused(format!("topic '{}' exists already", new.name)))
@@ -406,11 +410,22 @@ impl Image {
                 self.declare_exchange(&vhost, &name, ExchangeSpec { declared: Some(declared), ..spec })
             }
             TopologyChange::SetPolicyAs(name, policy, declared) => {
-                self.set_policy(&vhost, &name, Policy { declared: Some(declared), ..policy })
+                self.set_policy(&vhost, &name, Policy { declared: Some(declared), ..policy }, LEVEL5_POLICIES_MAX)
             }
-            TopologyChange::SetPolicySparingClassic(name, policy, declared) => {
-                self.set_policy_sparing_classic(&vhost, &name, Policy { declared: Some(declared), ..policy })
+            TopologyChange::PutPolicy(name, policy, declared) => {
+                let policy = Policy { declared: Some(declared), ..policy };
+                if policy.definition.delivery_limit.is_some() {
+                    self.set_policy_sparing_classic(&vhost, &name, policy, POLICIES_MAX)
+                } else {
+                    self.set_policy(&vhost, &name, policy, POLICIES_MAX)
+                }
             }
+            TopologyChange::SetPolicySparingClassic(name, policy, declared) => self.set_policy_sparing_classic(
+                &vhost,
+                &name,
+                Policy { declared: Some(declared), ..policy },
+                LEVEL5_POLICIES_MAX,
+            ),
         };
         self.check_topology(&vhost);
         (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))

@@ -19,6 +19,9 @@ pub struct Sections {
     /// Rises with each new share group, and at least to the time of its creation.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) share_clock: u64,
+    /// How many transactional ids the shard has ever evicted. Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) evicted_ids: u64,
 }
 
 impl CoordinatorMachine {

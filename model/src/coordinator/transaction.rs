@@ -3,6 +3,7 @@
 //! Invariant: only a command that names an open transaction's producer or number can decide that transaction.
 
 mod command;
+pub mod eviction;
 mod growth;
 mod pending;
 mod state;
@@ -40,6 +41,7 @@ impl CoordinatorMachine {
                 self.sections.transactions.retain(|_, known| !known.is_expired(at.leader_ts, expiration_ms));
             }
             TransactionCommand::Marker(marker) => self.end_pending(at, marker),
+            TransactionCommand::EvictIds(victims) => eviction::apply(self, &victims),
         }
         Reply::Done(Ok(()))
     }

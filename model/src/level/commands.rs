@@ -168,6 +168,7 @@ impl TopologyChange {
             Self::DeclareExchangeAs(_, spec, _) => spec.kind.level().max(V3),
             Self::SetPolicy { policy, .. } => policy.level(),
             Self::SetPolicyAs(_, policy, _) => policy.level().max(V3),
+            Self::PutPolicy(..) => V6,
             Self::SetPolicySparingClassic(..) | Self::DeclareQueueApart(..) | Self::AddSubjectsExchange => V4,
             Self::PutStream(put) => put.0.stream.limits.level(),
             Self::DeclareStream(new) => new.origin.level(),
@@ -236,6 +237,7 @@ impl TransactionCommand {
         match self {
             Self::Change { change, .. } => change.level(),
             Self::Complete(_) | Self::ExpireIds { .. } | Self::CommitOffsets(_) | Self::Marker(_) => V5,
+            Self::EvictIds(_) => V6,
         }
     }
 }

@@ -132,7 +132,8 @@ fn commands() {
             Refresh: Command::Refresh { group: group(), topics, members: vec![("member-1".to_owned(), [TOPIC].into())] };
             Rebalance: Command::Rebalance(group());
             Bound: Command::Bound(Bounds { groups: 50_000, offsets: 1_000_000 });
-            Transaction: Command::Transaction(Named(TransactionCommand::ExpireIds { expiration_ms: 604_800_000 }));
+            Transaction: Command::Transaction(Named(TransactionCommand::ExpireIds { expiration_ms: 604_800_000 })),
+                Command::Transaction(Named(TransactionCommand::EvictIds(vec![("till".to_owned(), 300)])));
             ShareBeat: Command::ShareBeat(beat());
             Share: share(ShareChange::Create);
         });

@@ -125,6 +125,7 @@ fn changes() {
             PutStream: TopologyChange::PutStream(Named(PutStream { name: name(), topic: TOPIC, stream: subject_stream() }));
             AddSubjectsExchange: TopologyChange::AddSubjectsExchange;
             PutStrings: TopologyChange::PutStrings(Named(put_strings()));
+            PutPolicy: TopologyChange::PutPolicy(name(), policy(), binding().arguments);
         });
     });
 }

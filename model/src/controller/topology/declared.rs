@@ -104,6 +104,17 @@ impl TopologyChange {
             other => other,
         }
     }
+
+    /// The form of this change in a cluster of storage level 6.
+    #[must_use]
+    pub fn at_level6(self) -> Self {
+        match self.at_level3() {
+            Self::SetPolicyAs(name, policy, declared) | Self::SetPolicySparingClassic(name, policy, declared) => {
+                Self::PutPolicy(name, policy, declared)
+            }
+            other => other,
+        }
+    }
 }
 
 impl QueueSpec {

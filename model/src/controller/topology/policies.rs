@@ -207,7 +207,13 @@ fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 }
 
 impl Image {
-    pub(super) fn set_policy(&mut self, vhost: &str, name: &str, policy: Policy) -> Result<bool, TopologyError> {
+    pub(super) fn set_policy(
+        &mut self,
+        vhost: &str,
+        name: &str,
+        policy: Policy,
+        policies_max: usize,
+    ) -> Result<bool, TopologyError> {
         let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
         if known.policies.get(name).is_some_and(|same| **same == policy) {
             return Ok(false);
@@ -220,8 +226,8 @@ impl Image {
         if size_of(&policy.as_declared()) > limits::ARGUMENT_BYTES_MAX {
             return Err(TopologyError::Limit(format!("the definition exceeds {} bytes", limits::ARGUMENT_BYTES_MAX)));
         }
-        if known.policies.len() >= limits::POLICIES_MAX && !known.policies.contains_key(name) {
-            return Err(TopologyError::Limit(format!("the vhost has {} policies", limits::POLICIES_MAX)));
+        if known.policies.len() >= policies_max && !known.policies.contains_key(name) {
+            return Err(TopologyError::Limit(format!("the vhost has {policies_max} policies")));
         }
         known.policies.insert(Arc::from(name), Arc::new(policy));
         self.set_spares_classic(vhost, name, false);
@@ -234,13 +240,14 @@ impl Image {
         vhost: &str,
         name: &str,
         policy: Policy,
+        policies_max: usize,
     ) -> Result<bool, TopologyError> {
         let stored = self.topology.vhost(vhost).and_then(|known| known.policies.get(name));
         let is_new =
             stored.is_none_or(|stored| Policy { declared: policy.declared.clone(), ..(**stored).clone() } != policy);
         let spares = is_new || self.spares_classic(vhost, name);
 
-        let changed = self.set_policy(vhost, name, policy)?;
+        let changed = self.set_policy(vhost, name, policy, policies_max)?;
         self.set_spares_classic(vhost, name, spares);
         Ok(changed)
     }

@@ -129,7 +129,9 @@ impl Image {
                 let origin = Origin::Amqp;
                 Ok(TopologyChange::DeclareStream(NewStream { queue, declared, origin, may_take_topic: true }))
             }
-            TopologyChange::SetPolicyAs(_, _, ref definition) if self.streams_enabled() => {
+            TopologyChange::SetPolicyAs(_, _, ref definition) | TopologyChange::PutPolicy(_, _, ref definition)
+                if self.streams_enabled() =>
+            {
                 check_age(definition, "max-age").map(|()| change)
             }
             other => Ok(other),

@@ -12,7 +12,7 @@ use crate::transaction::{Begin, End, Outcome, ProducerEpoch};
 /// The highest epoch that a client gets. The one above it is left for the marker that fences this client.
 pub const EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// The first three go to the shard of the transactional id, and the last two to the shard of a group.
+/// `CommitOffsets` and `Marker` go to the shard of a group, and the others to the shard of the transactional id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionCommand {
     /// Changes one transactional id. The reply is `Reply::Transaction`.
@@ -31,6 +31,9 @@ pub enum TransactionCommand {
     CommitOffsets(PendingCommit),
     /// Commits or drops a transaction's pending offsets in all groups of the shard. The reply is `Reply::Done`.
     Marker(Marker),
+    /// Forgets each id that has no unfinished transaction and still has the given `Transaction::updated_ms`. The reply
+    /// is `Reply::Done`. Storage level 6.
+    EvictIds(Vec<(String, i64)>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -67,6 +67,7 @@ impl CoordinatorMachine {
             TransactionCommand::Change { .. }
             | TransactionCommand::Complete(_)
             | TransactionCommand::ExpireIds { .. }
+            | TransactionCommand::EvictIds(_)
             | TransactionCommand::Marker(_) => 0,
         }
     }

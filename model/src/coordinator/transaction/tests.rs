@@ -1,6 +1,7 @@
 //! The coordinator of a transactional id: each row of Kafka's table of codes, epochs that run out, and the bounds.
 
 mod any_order;
+mod evicting;
 mod offsets;
 
 use std::collections::BTreeSet;

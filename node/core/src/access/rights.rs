@@ -214,9 +214,10 @@ impl Guarded for TopologyCommand {
             }
             DeleteExchange { name, .. } => vec![Configure.on(Resource::exchange(vhost, name))],
             Bind(binding) | Unbind(binding) => binding_rights(image, vhost, binding),
-            SetPolicy { policy, .. } | SetPolicyAs(_, policy, _) | SetPolicySparingClassic(_, policy, _) => {
-                setting_policy(image, vhost, policy)
-            }
+            SetPolicy { policy, .. }
+            | SetPolicyAs(_, policy, _)
+            | SetPolicySparingClassic(_, policy, _)
+            | PutPolicy(_, policy, _) => setting_policy(image, vhost, policy),
             DropPolicy { .. } => vec![Alter.on(Resource::vhost(vhost))],
             AddVhost | AddVhostAs(_) | DropVhost => vec![Alter.on(Resource::CLUSTER)],
             AddSubjectsExchange => vec![Read.on(Resource::exchange(vhost, SUBJECTS_EXCHANGE))],

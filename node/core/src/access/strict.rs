@@ -50,9 +50,10 @@ pub(super) fn of_topology<'a>(command: &'a TopologyCommand, image: &'a Image) ->
                 if is_bound || matches!(command.change, Unbind(_)) { Vec::new() } else { scope.forwarding_to(name) }
             }
         },
-        SetPolicy { policy, .. } | SetPolicyAs(_, policy, _) | SetPolicySparingClassic(_, policy, _) => {
-            scope.setting_policy(policy)
-        }
+        SetPolicy { policy, .. }
+        | SetPolicyAs(_, policy, _)
+        | SetPolicySparingClassic(_, policy, _)
+        | PutPolicy(_, policy, _) => scope.setting_policy(policy),
         DeleteExchange { .. }
         | DropOwned { .. }
         | AddVhost

@@ -1,16 +1,16 @@
 //! Finds the policy of a queue or an exchange, and what a topic retains under the policy of its stream. Owns this
 //! node's compiled patterns, and refreshes them when the image has other policies.
-use std::cmp::Reverse;
+mod index;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::controller::topology::{LogKind, LogOperation, Policy, Queue, RetentionArguments, Topology};
 use model::controller::{Image, Topic};
-use model::limits::NAME_BYTES_MAX;
 use model::{GroupId, NodeId, retention};
 use parking_lot::Mutex;
 
-use super::pattern::Pattern;
+use self::index::PolicyIndex;
 
 /// What an operator is told about a stream of [`Policies::sparing`].
 pub const SPARED_BY_POLICY: &str = "a policy for queues sets no limit on a Redis stream, but still overrides other \
@@ -20,17 +20,10 @@ const WARNINGS_MAX: usize = 100;
 
 #[derive(Default)]
 pub struct Policies {
-    /// The compiled policies of each virtual host, in the order of their names.
-    by_vhost: Mutex<BTreeMap<String, Arc<[Compiled]>>>,
+    /// The compiled policies of each virtual host.
+    by_vhost: Mutex<BTreeMap<String, PolicyIndex>>,
     /// The spared streams that the log has named.
     warned: Mutex<BTreeSet<GroupId>>,
-}
-
-struct Compiled {
-    /// `None` matches nothing: another build accepted the pattern, but this build cannot compile it.
-    pattern: Option<Pattern>,
-    name: Arc<str>,
-    policy: Arc<Policy>,
 }
 
 impl Policies {
@@ -92,32 +85,13 @@ impl Policies {
         name: &str,
         applies: impl Fn(&Policy) -> bool,
     ) -> Option<(Arc<str>, Arc<Policy>)> {
-        let compiled = self.compiled(topology, vhost)?;
-        let fits = |one: &&Compiled| {
-            applies(&one.policy) && one.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name))
-        };
-        let found = compiled.iter().filter(fits).min_by_key(|one| Reverse(one.policy.priority))?;
-        Some((found.name.clone(), found.policy.clone()))
-    }
-
-    fn compiled(&self, topology: &Topology, vhost: &str) -> Option<Arc<[Compiled]>> {
-        let policies_of =
-            |vhost: &str| topology.vhost(vhost).map(|known| &known.policies).filter(|all| !all.is_empty());
-        let policies = policies_of(vhost)?;
-        let mut cache = self.by_vhost.lock();
-        let known = cache.get(vhost).cloned().unwrap_or_default();
-        if known.iter().map(|one| Arc::as_ptr(&one.policy)).eq(policies.values().map(Arc::as_ptr)) {
-            return Some(known);
+        let with_policies = |vhost: &str| topology.vhosts.get(vhost).filter(|known| !known.policies.is_empty());
+        let known = with_policies(vhost)?;
+        let mut indexes = self.by_vhost.lock();
+        if !indexes.get(vhost).is_some_and(|index| index.is_current(known)) {
+            indexes.retain(|vhost, _| with_policies(vhost).is_some());
+            indexes.entry(vhost.to_owned()).or_default().update(known);
         }
-        let compile = |(name, policy): (&Arc<str>, &Arc<Policy>)| {
-            let same = known.iter().find(|one| one.policy.pattern == policy.pattern);
-            let pattern =
-                same.map_or_else(|| Pattern::new(&policy.pattern, NAME_BYTES_MAX).ok(), |same| same.pattern.clone());
-            Compiled { pattern, name: name.clone(), policy: policy.clone() }
-        };
-        let compiled: Arc<[Compiled]> = policies.iter().map(compile).collect();
-        cache.retain(|vhost, _| policies_of(vhost).is_some());
-        cache.insert(vhost.to_owned(), compiled.clone());
-        Some(compiled)
+        indexes.get_mut(vhost)?.find(name, applies)
     }
 }

@@ -4,6 +4,7 @@
 //! Never decides for a group: the replicated machine admits members, picks leaders and fences.
 mod answers;
 mod beats;
+mod eviction;
 mod former_epochs;
 mod late_requests;
 mod markers;
@@ -59,6 +60,8 @@ enum After {
     Transaction(Admitted),
     /// The transaction of this id is aborted for its timeout.
     TimedOut(String),
+    /// Transactional ids are evicted to make room for this command, which then returns to the front of the queue.
+    Eviction(Box<(Command, After)>),
     /// No caller waits.
     Nothing,
 }
@@ -264,12 +267,22 @@ impl Coordinator {
         let now = self.context.clock.now();
         let mut bytes = 0;
         let mut growth = 0;
-        let (mut payloads, mut afters) = (Vec::new(), Vec::new());
+        let mut payloads = Vec::new();
+        let mut afters: Vec<(String, After)> = Vec::new();
         let mut beating = BTreeSet::new();
         while payloads.len() < TURN_COMMANDS
             && bytes < TURN_BYTES
-            && let Some((mut command, after)) = self.queue.pop_front()
+            && !matches!(afters.last(), Some((_, After::Eviction(_))))
+            && let Some((mut command, mut after)) = self.queue.pop_front()
         {
+            // An eviction is proposed alone, so it is planned from the state that it is applied to.
+            if eviction::is_needed(self, &command) {
+                if !payloads.is_empty() {
+                    self.queue.push_front((command, after));
+                    break;
+                }
+                (command, after) = eviction::precede(self, command, after);
+            }
             if let Command::Beat(beat) = &command {
                 beating.insert(beat.who.member.clone());
             }
@@ -398,6 +411,11 @@ impl Coordinator {
             (After::Sync(_, reply_to), Reply::Done(Err(code))) => drop(reply_to.send(Err(code.into()))),
             (After::Transaction(admitted), Reply::Transaction(changed)) => self.follow_change(admitted, changed, now),
             (After::TimedOut(id), Reply::Transaction(Ok(_))) => self.follow_timeout(&id, now),
+            (After::Eviction(waiting), Reply::Done(Ok(()))) => {
+                self.queue.push_front(*waiting);
+                // Also forgets the connections of the evicted ids.
+                self.expire_ids();
+            }
             (After::Nothing, Reply::Forgotten(count)) if count > 0 => self.expire_offsets(),
             (After::Nothing | After::Refresh, _) => {}
             (after, _) => after.deny(&CoordinatorError::Unavailable),
@@ -436,6 +454,7 @@ impl After {
             After::Beat(_, reply_to, _) => drop(reply_to.send(Err(why.clone()))),
             After::Run(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
             After::Transaction(admitted) => drop(admitted.reply_to.send(Err(why.clone()))),
+            After::Eviction(waiting) => waiting.1.deny(why),
             After::Refresh | After::TimedOut(_) | After::Nothing => {}
         }
     }

@@ -28,6 +28,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-controller-strings", strings),
     ("5/log-controller-redeclared-queue", redeclared_queue),
     ("5/log-controller-policy-limit", policy_limit),
+    ("6/log-controller-many-policies", many_policies),
 ];
 
 #[test]
@@ -191,6 +192,20 @@ fn redeclared_queue(log: &mut Log<'_>) {
     change(log, "/", declare("jobs", 3)).unwrap();
     change(log, "/", delete(first)).unwrap_err();
     change(log, "/", delete(None)).unwrap();
+}
+
+/// The command of level 6 passes the limit that the older commands keep.
+fn many_policies(log: &mut Log<'_>) {
+    let small = || Policy { definition: Arguments::default(), ..policy() };
+    let set = |name: &str, policy| TopologyChange::SetPolicy { name: name.to_owned(), policy };
+    bootstrap(log, 6);
+    for number in 0..101 {
+        change(log, "/", set(&format!("p{number}"), small()).at_level6()).unwrap();
+    }
+
+    let limited = Policy { definition: Arguments { delivery_limit: Some(3), ..Arguments::default() }, ..policy() };
+    change(log, "/", set("extra", limited.clone()).at_level4()).unwrap_err();
+    change(log, "/", set("extra", limited).at_level6()).unwrap();
 }
 
 /// The limit of 100 policies is a literal, because a changed limit changes the result of apply.

@@ -19,6 +19,7 @@ use crate::machine::Machine;
 const LOGS: &[(&str, Script)] = &[
     ("5/log-coordinator-epochs", epochs),
     ("5/log-coordinator-offsets", offsets),
+    ("6/log-coordinator-eviction", eviction),
     ("5/log-coordinator-share-assignment", share_assignment),
 ];
 
@@ -61,6 +62,21 @@ fn init(epoch: Option<i16>) -> TransactionChange {
         timeout_max_ms: 900_000,
         fresh_id: 7,
     })
+}
+
+/// Only the id that is finished and unchanged is evicted.
+fn eviction(log: &mut Log<'_>) {
+    let change = |id: &str, change| TransactionCommand::Change { id: id.to_owned(), completed: None, change };
+    let participants = Participants { partitions: [TOPIC_PARTITION].into(), ..Participants::default() };
+    let add = TransactionChange::Add { producer: producer(0), participants };
+    transact(log, ["open", "reused"].map(|id| change(id, init(None))));
+
+    let mut victims = vec![("unknown".to_owned(), 0), ("reused".to_owned(), -1)];
+    for (id, last_change) in [("open", add), ("finished", init(None))] {
+        victims.push((id.to_owned(), log.now_ms));
+        transact(log, [change(id, last_change)]);
+    }
+    transact(log, [TransactionCommand::EvictIds(victims)]);
 }
 
 /// The life of one transactional id: both protocols, retries, fencing and expiration.

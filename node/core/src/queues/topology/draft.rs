@@ -83,6 +83,7 @@ impl Draft {
         };
         let change = if self.has_level3 { change.at_level3() } else { change };
         let change = if self.image.require(Level::V4).is_ok() { change.at_level4() } else { change };
+        let change = if self.image.require(Level::V6).is_ok() { change.at_level6() } else { change };
         self.image.check_order(&vhost, &change)?;
         if let Some(new) = change.new_queue()
             && let Some(known) = self.image.topology.vhost(&vhost).and_then(|vhost| vhost.queue(&new.name))

@@ -139,6 +139,7 @@ impl Queues {
         let spares_classic =
             policy.definition.delivery_limit.is_some() && self.0.cluster.require(Level::V4).await.is_ok();
         let change = TopologyChange::SetPolicy { name, policy };
+        let change = if self.image().require(Level::V6).is_ok() { change.at_level6() } else { change };
         self.change_topology(caller, &vhost, if spares_classic { change.at_level4() } else { change }).await
     }
 
