@@ -153,6 +153,13 @@ groups:
         annotations:
           summary: "A virtual host or a topic prefix uses more than 80% of its disk quota. Find it with `flotilla quota ls`. Delete data, shorten retention, or raise the quota."
           runbook: docs/runbook.md#a-disk-quota-is-reached
+      - alert: LimitNear
+        expr: flotilla:findings{kind="limit_near"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Something that accumulates, such as topics, groups or transactional ids, has reached 80% of its limit. `flotilla cluster health` names the limit and the remedy."
+          runbook: docs/runbook.md#a-limit-is-nearly-reached
       - alert: BoundReached
         expr: flotilla:findings{kind="bound_reached"} > 0
         for: 5m

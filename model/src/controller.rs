@@ -8,6 +8,7 @@
 //! Invariants: commands carry all random values and times, and a rejected command changes nothing.
 
 pub mod annotations;
+pub mod capacity;
 pub mod configs;
 pub mod describe;
 pub mod features;

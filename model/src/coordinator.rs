@@ -5,6 +5,7 @@
 
 pub mod answers;
 pub mod bounds;
+pub mod capacity;
 pub mod classic;
 pub mod consumer;
 mod growth;

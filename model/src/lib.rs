@@ -13,6 +13,7 @@ mod append;
 mod apply;
 pub mod assign;
 pub mod balance;
+pub mod capacity;
 pub mod command;
 pub mod compaction;
 pub mod config;

@@ -3,6 +3,7 @@
 //! Invariant: `restore` of the rows written so far equals this machine. Must never panic on replicated bytes.
 
 mod batches;
+pub mod capacity;
 mod checkpoint;
 mod cursors;
 mod history;

@@ -200,6 +200,12 @@ impl Producers {
         self.by_id.values()
     }
 
+    /// The number of producers that have an open transaction, or have written since `since_ms`.
+    pub(crate) fn active_since(&self, since_ms: i64) -> usize {
+        let open = self.by_id.len().saturating_sub(self.by_age.len());
+        open + self.by_age.range((since_ms, i64::MIN)..).count()
+    }
+
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -287,6 +293,7 @@ mod tests {
         for id in 0..3 {
             producers.record(&batch(id, 0, 0, 1), 0, 10 + id);
         }
+        assert_eq!(producers.active_since(11), 2);
         let limit = limits::PRODUCER_EXPIRATION_MS;
         assert!(producers.forget_old(10 + limit).is_empty());
         assert_eq!(producers.forget_old(11 + limit), [0]);

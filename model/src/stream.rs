@@ -31,6 +31,7 @@
 //! Ids grow with offsets. A cursor never causes an append to be rejected, and an append changes a cursor only in
 //! `interest`.
 
+pub mod capacity;
 mod claim;
 mod command;
 mod condition;

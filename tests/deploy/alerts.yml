@@ -253,6 +253,17 @@ tests:
         eval_time: 4m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a limit is nearly reached
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="limit_near"}', values: 0 0 1x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="LimitNear", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="LimitNear", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: a tenant uses more than 80% of its disk quota
     interval: 1m
     input_series:

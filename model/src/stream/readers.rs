@@ -15,7 +15,7 @@ pub(super) struct Readers {
     /// By the numbers of their rows.
     pub(super) open: BTreeMap<u64, (Reader, Delivered)>,
     numbers: BTreeMap<String, u64>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl StreamState {

@@ -36,7 +36,7 @@ pub use self::channels::Channels;
 pub use self::compaction::Compaction;
 pub use self::consumers::{ConsumerLabel, ConsumerRow, Consumers};
 pub use self::cursors::{CursorLabel, CursorRow, Cursors};
-pub use self::health::{CertificateLabel, DiskQuotaLabel, FindingLabel, Health, NodeLabel};
+pub use self::health::{CertificateLabel, DiskQuotaLabel, FindingLabel, Health, LimitLabel, NodeLabel};
 pub use self::open_transactions::{LongTransactionLabel, OpenTransactions, TransactionRow};
 pub use self::queues::{QueueRow, Queues};
 pub use self::subjects::Subjects;

@@ -20,6 +20,7 @@ mod health;
 mod history;
 mod jetstream;
 mod lag;
+mod limits;
 mod racks;
 mod runbook;
 mod sampler;
@@ -39,6 +40,7 @@ use crate::groups::Groups;
 use crate::queues::Queues;
 use crate::seams::formats::NODE_STATE;
 
+pub use crate::rpc::limits::LimitUsage;
 pub use crate::rpc::tools::{ChartTarget, Point, Span};
 pub use archive::{archive_findings, archive_lines};
 pub use consumer::{ConsumedLog, ConsumerKind, ConsumerStatus};
@@ -58,6 +60,7 @@ pub struct Monitor {
     archiver: Archiver,
     history: Arc<Mutex<history::History>>,
     last_jetstream: Arc<jetstream::LastReport>,
+    last_limits: Arc<limits::LastMeasurement>,
 }
 
 impl Deref for Monitor {
@@ -70,7 +73,15 @@ impl Deref for Monitor {
 
 impl Monitor {
     pub(crate) fn new(cluster: Cluster, groups: Groups, queues: Queues, archiver: Archiver) -> Self {
-        Self { cluster, groups, queues, archiver, history: Arc::default(), last_jetstream: Arc::default() }
+        Self {
+            cluster,
+            groups,
+            queues,
+            archiver,
+            history: Arc::default(),
+            last_jetstream: Arc::default(),
+            last_limits: Arc::default(),
+        }
     }
 
     /// Whether `node` runs a build that reports no records, log states or history.

@@ -10,6 +10,7 @@ pub mod channels;
 pub mod clients;
 pub mod cursors;
 pub mod digests;
+pub mod limits;
 pub mod questions;
 pub mod queues;
 pub mod requests;

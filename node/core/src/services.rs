@@ -131,6 +131,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::Image
         }
         Question::State => Answered::State(cluster.state_here()),
+        Question::NearLimits => Answered::NearLimits(Report(rooms.monitor.near_limits_here())),
         Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
         Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
         Question::DiskContents => {

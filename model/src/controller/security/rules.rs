@@ -31,6 +31,10 @@ impl Rules {
         &self.grants
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The ACL that decides: a deny if one applies, or else an allow.
     pub fn deciding(&self, asker: Asker<'_>, operation: Operation, kind: Kind, name: &str) -> Option<&Arc<Acl>> {
         acl::deciding(&self.acls, asker, operation, kind, name)

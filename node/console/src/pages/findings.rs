@@ -61,6 +61,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("disk_quota_reached", _) => "disk quotas are reached",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
         ("group_behind", _) => "groups are behind",
+        ("limit_near", _) => "limits are nearly reached",
         ("long_transaction", _) => "long-running transactions are blocking consumers",
         ("share_group_blocked", _) => "partitions cannot deliver records to a share group",
         ("unacknowledged", _) => "queues have a message that has been unacknowledged for a long time",

@@ -21,6 +21,7 @@ use crate::rpc::cursors::{
     Selection, StringsState,
 };
 use crate::rpc::digests::{NodeDigests, ReplicaDigests};
+use crate::rpc::limits::LimitUsage;
 use crate::rpc::questions::{
     Answered, Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
@@ -75,6 +76,7 @@ fn questions() {
             Backup: Question::Backup(1 << 40, Named(BackupStep::Resume));
             DiskContents: Question::DiskContents;
             TenantSizes: Question::TenantSizes;
+            NearLimits: Question::NearLimits;
         });
     });
 }
@@ -123,8 +125,20 @@ fn answers() {
             Backup: Answered::Backup(Report(BackupAnswer::Done));
             Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
             DiskContents: Answered::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
+            NearLimits: Answered::NearLimits(Report(vec![limit_usage()]));
         });
     });
+}
+
+fn limit_usage() -> LimitUsage {
+    LimitUsage {
+        limit: "users".to_owned(),
+        scope: "the cluster".to_owned(),
+        used: 800,
+        max: 1_000,
+        message: "nearly full".to_owned(),
+        advice: "Delete users.".to_owned(),
+    }
 }
 
 fn repairing_archiver() -> ArchiverReport {

@@ -39,6 +39,12 @@ pub struct DiskQuotaLabel {
     pub topic_prefix: String,
 }
 
+/// Label: the name of a limit in `model::capacity`.
+#[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct LimitLabel {
+    pub limit: &'static str,
+}
+
 /// The gauges are set at each scrape.
 #[derive(Default)]
 pub struct Health {
@@ -50,6 +56,8 @@ pub struct Health {
     pub archive_age: ArchiveAge,
     pub disk_quota_limit: Family<DiskQuotaLabel, Gauge>,
     pub disk_quota_used: Family<DiskQuotaLabel, Gauge>,
+    pub limit_used: Family<LimitLabel, Gauge>,
+    pub limit_max: Family<LimitLabel, Gauge>,
 }
 
 impl Health {
@@ -66,6 +74,9 @@ impl Health {
         registry.register("disk_quota_limit_bytes", limit, self.disk_quota_limit.clone());
         let used = "Bytes that count toward a disk quota in the whole cluster. Absent while unknown";
         registry.register("disk_quota_used_bytes", used, self.disk_quota_used.clone());
+        let used = "Usage of a limit. For a limit per virtual host, shard or partition, the usage of the fullest one";
+        registry.register("limit_used", used, self.limit_used.clone());
+        registry.register("limit_max", "The value of the limit whose usage is reported", self.limit_max.clone());
         registry.register_collector(Box::new(self.archive_age.clone()));
     }
 }

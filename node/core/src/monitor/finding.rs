@@ -15,6 +15,7 @@ use super::transactions::HeldPartition;
 use crate::cluster::{Difference, NodeFault, RAISE_REPLICAS, some_topics, two_replicas_warning};
 use crate::config::units::{rounded_bytes, rounded_duration};
 use crate::delivery::{CursorBound, ReachedBound};
+use crate::rpc::limits::LimitUsage;
 
 /// The severity of a health finding, from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ToSchema)]
@@ -88,6 +89,8 @@ pub enum Finding {
     DiskQuotaReached { entity: String, limit_bytes: u64 },
     /// A virtual host or a topic prefix uses more than 80% of its disk quota.
     DiskQuotaLow { entity: String, percent: u64 },
+    /// Something that accumulates has reached at least 80% of its limit.
+    LimitNear { usage: LimitUsage },
     /// A queue or a named cursor is blocked because it has reached a limit.
     BoundReached { reached: ReachedBound },
     /// A share group cannot read a partition, because a cursor of another protocol has the same name there.
@@ -112,7 +115,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 30] = [
+pub(super) const MEASURED: [FindingKind; 31] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -139,6 +142,7 @@ pub(super) const MEASURED: [FindingKind; 30] = [
     warning("rack_holds_majority"),
     warning("disk_quota_reached"),
     warning("disk_quota_low"),
+    warning("limit_near"),
     warning("bound_reached"),
     warning("share_group_blocked"),
     warning("long_transaction"),
@@ -197,6 +201,7 @@ impl Finding {
             Self::RackHoldsMajority { .. } => warning("rack_holds_majority"),
             Self::DiskQuotaReached { .. } => warning("disk_quota_reached"),
             Self::DiskQuotaLow { .. } => warning("disk_quota_low"),
+            Self::LimitNear { .. } => warning("limit_near"),
             Self::BoundReached { .. } => warning("bound_reached"),
             Self::ShareGroupBlocked { .. } => warning("share_group_blocked"),
             Self::LongTransaction { .. } => warning("long_transaction"),
@@ -289,6 +294,7 @@ impl Finding {
             Self::BoundReached { reached } | Self::ShareGroupBlocked { reached } => bounds::what(reached),
             Self::DiskQuotaReached { entity, limit_bytes } => disk_quota_reached(entity, *limit_bytes),
             Self::DiskQuotaLow { entity, percent } => format!("{entity} uses {percent}% of its disk quota"),
+            Self::LimitNear { usage } => usage.message.clone(),
             Self::LongTransaction { held } => held.to_string(),
             Self::LenientRules => {
                 "authorization is enabled but not strict: a vhost permission without an ACL gives access to Redis and \
@@ -357,6 +363,7 @@ impl Finding {
             Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => {
                 "Delete data, shorten retention, or raise max-disk-bytes with `flotilla quota set`."
             }
+            Self::LimitNear { usage } => usage.advice.as_str(),
             Self::LongTransaction { held } => return held.advice(),
             Self::LenientRules => {
                 "After you finalize the upgrade, add the permissions that `flotilla acl missing` lists, and run \

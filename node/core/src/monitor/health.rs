@@ -35,13 +35,15 @@ impl Monitor {
     }
 
     pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
-        let (nodes, mut reported, low_disks, mut leaderless) = tokio::join!(
+        let (nodes, mut reported, low_disks, limits, mut leaderless) = tokio::join!(
             self.cluster.nodes_with_state(),
             Box::pin(self.reported_findings()),
             self.low_disks(),
+            Box::pin(self.limit_findings()),
             self.leaderless_after_elections()
         );
         reported.extend(low_disks);
+        reported.extend(limits);
         leaderless.retain(|group| self.is_still_leaderless(*group));
 
         let findings = self.judge(&nodes, &leaderless, reported);
@@ -108,6 +110,7 @@ impl Monitor {
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         reported.extend(archive_findings(&archive));
+        reported.extend(self.show_limits());
         reported.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });

@@ -13,6 +13,7 @@ impl Finding {
             Self::Leaderless { .. } => "#offline-partitions-have-no-leader",
             Self::DiskLow { .. } => "#a-disk-is-full",
             Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => "#a-disk-quota-is-reached",
+            Self::LimitNear { .. } => "#a-limit-is-nearly-reached",
             Self::NodeDown { .. } => "#a-node-is-down",
             Self::NodeFailed { .. } => "#a-node-is-running-but-has-failed",
             Self::NodeSlow { .. } => "#a-node-is-slow",

@@ -17,6 +17,7 @@ use super::channels::{ChannelReport, ConsumerKey};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
 use super::digests::NodeDigests;
+use super::limits::LimitUsage;
 use super::queues::QueueStats;
 use super::security::NodeSecurity;
 use super::tools;
@@ -119,6 +120,8 @@ pub enum Question {
     DiskContents,
     /// The retained bytes of the receiver's logs that a disk quota applies to; answered by `Sizes`.
     TenantSizes,
+    /// The nearly reached limits of the metadata, of the receiver, and of the logs that it leads.
+    NearLimits,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -171,6 +174,7 @@ pub enum Answered {
     /// `None` if the group's topic was deleted.
     Frames(Option<Frames>),
     DiskContents(Report<DiskContents>),
+    NearLimits(Report<Vec<LimitUsage>>),
 }
 
 /// The version and resource usage of a node. A value is null if the operating system does not provide it.
@@ -378,7 +382,7 @@ impl Question {
                 ArchiveQuestion::BeginGeneration => V19,
             },
             Self::Backup(..) => V18,
-            Self::DiskContents | Self::TenantSizes => V19,
+            Self::DiskContents | Self::TenantSizes | Self::NearLimits => V19,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -17,6 +17,7 @@ use super::backups::{BackupAnswer, BackupStep, Indexes, NodeCut};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
 use super::digests::NodeDigests;
+use super::limits::LimitUsage;
 use super::questions::{self, Answered, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
 use super::security::NodeSecurity;
@@ -301,6 +302,10 @@ requests! {
     HotKey { queue: GroupId } -> Option<tools::HotKey>, Reads within 2_000 ms {
         Question::HotKey(queue);
         Answered::HotKey(hot) => hot.0
+    }
+    NearLimits {} -> Vec<LimitUsage>, Reads within 2_000 ms {
+        Question::NearLimits;
+        Answered::NearLimits(near) => near.0
     }
     ReachedBounds {} -> Vec<ReachedBound>, Reads within 2_000 ms {
         Question::ReachedBounds;

@@ -1,0 +1,42 @@
+//! Measures the metadata against its limits.
+
+use super::Image;
+use super::quotas::{QuotaEntity, QuotaKey};
+use super::topology::Vhost;
+use crate::capacity::{self, Fill};
+use crate::level::Level;
+use crate::limits;
+
+/// Walks the whole image.
+pub fn of_cluster(image: &Image) -> Vec<Fill> {
+    let security = image.security();
+    vec![
+        capacity::TOPICS.fill(image.topics.len(), limits::TOPICS_MAX),
+        capacity::METADATA_BYTES.fill(image.stored_bytes(), limits::IMAGE_BYTES_MAX),
+        capacity::NODES.fill(image.nodes.len(), limits::NODES_MAX),
+        capacity::VHOSTS.fill(image.topology.vhosts.len(), limits::VHOSTS_MAX),
+        capacity::USERS.fill(security.users.len(), limits::USERS_MAX),
+        capacity::ACLS.fill(security.rules.acls().len(), limits::RULES_MAX),
+        capacity::GRANTS.fill(security.rules.grants().len(), limits::RULES_MAX),
+        capacity::PERMISSION_BYTES.fill(security.rules.bytes(), limits::RULES_BYTES_MAX),
+        capacity::QUOTAS.fill(image.quotas().iter().count(), limits::QUOTAS_MAX),
+        capacity::GROUP_CONFIGS.fill(image.settings.named.len(), limits::CONFIGURED_NAMES_MAX),
+    ]
+}
+
+pub fn of_vhost(image: &Image, name: &str, vhost: &Vhost) -> Vec<Fill> {
+    let bindings: usize = vhost.exchanges.values().map(|exchange| exchange.bindings.len()).sum();
+    let policies_max =
+        if image.require(Level::V6).is_ok() { limits::POLICIES_MAX } else { limits::LEVEL5_POLICIES_MAX };
+    let mut fills = vec![
+        capacity::EXCHANGES.fill(vhost.exchanges.len(), limits::EXCHANGES_MAX),
+        capacity::BINDINGS.fill(bindings, limits::BINDINGS_MAX),
+        capacity::POLICIES.fill(vhost.policies.len(), policies_max),
+    ];
+
+    let entity = QuotaEntity { vhost: Some(name.to_owned()), ..QuotaEntity::default() };
+    if let Some(thousandths) = image.quotas().get(&entity, QuotaKey::MaxQueues) {
+        fills.push(capacity::QUEUES.fill(vhost.queues.len(), (thousandths / 1_000) as usize));
+    }
+    fills
+}
