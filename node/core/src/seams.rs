@@ -19,8 +19,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::sync::{SetOnce, watch};
 
 use crate::config;
@@ -68,6 +69,11 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {
     /// Like `notice_death`, but takes minutes and tolerates a live peer that does not read. Does nothing without TCP.
     fn keep_alive(&self) {}
 
+    /// Whether the other side's FIN or reset has arrived, even behind unread bytes. Always false without TCP.
+    fn is_closed_by_peer(&self) -> bool {
+        false
+    }
+
     /// Set by a simulated connection, which is never encrypted: the name that its two ends share.
     fn simulated_binding(&self) -> Option<tls::Binding> {
         None
@@ -102,6 +108,17 @@ impl Io for tokio::net::TcpStream {
         if let Err(error) = set() {
             tracing::debug!(%error, "cannot set a connection's TCP timeout");
         }
+    }
+
+    /// The runtime's readiness shows a FIN behind unread bytes. The peek shows a FIN that the runtime has yet to poll.
+    fn is_closed_by_peer(&self) -> bool {
+        use rustix::net::{RecvFlags, recv};
+        let readiness = self.ready(Interest::READABLE).now_or_never();
+        if matches!(readiness, Some(Ok(ready)) if ready.is_read_closed()) {
+            return true;
+        }
+        let mut byte = [0_u8; 1];
+        matches!(recv(self, &mut byte[..], RecvFlags::PEEK), Ok((_, 0)) | Err(rustix::io::Errno::CONNRESET))
     }
 
     /// Omits TCP_USER_TIMEOUT, which would also end connections to a live client that does not read.
@@ -221,6 +238,11 @@ impl Stream {
     /// Ends the connection some minutes after the other side's machine is gone, and never because it does not read.
     pub fn keep_alive(&self) {
         self.io.keep_alive();
+    }
+
+    /// See [`Io::is_closed_by_peer`].
+    pub fn is_closed_by_peer(&self) -> bool {
+        self.io.is_closed_by_peer()
     }
 
     /// Resets the connection, discarding unsent data.

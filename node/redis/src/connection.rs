@@ -1,7 +1,7 @@
 //! One client connection: reading, running commands and writing, side by side in one task.
-//! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read
-//! or a take that the client has given up on. Only a revocation, a failed write, an operator or an outage of the node
-//! cuts that short.
+//! Invariant: what a client has sent is carried out and answered before the connection closes, up to a blocked read, a
+//! throttled command or a take that the client has given up on. Only a revocation, a failed write, an operator or an
+//! outage of the node cuts that short.
 use std::sync::Arc;
 
 use node_core::cluster::RegisteredConnection;
@@ -15,6 +15,7 @@ use super::client::Client;
 use super::failure::{End, NO_PLACE};
 use super::input::{Input, LOGIN_WITHIN};
 use super::pipeline::Pipeline;
+use super::socket::SharedSocket;
 use super::{LISTENER, Shared};
 
 /// Requests that are read and not begun; the budget bounds their bytes.
@@ -84,14 +85,15 @@ async fn refuse(mut stream: Stream, why: String) -> End {
 }
 
 async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
-    let (mut reader, mut writer) = tokio::io::split(stream);
+    let reader = SharedSocket::new(stream);
+    let mut writer = reader.clone();
     let (sender, requests) = mpsc::channel(READ_AHEAD);
 
     let reading = async {
         tokio::select! {
             biased;
             () = stop.stopped() => {}
-            () = Input::new(client, &mut reader).forward(sender) => {}
+            () = Input::new(client, reader.clone()).forward(sender) => {}
         }
         let _only_here = client.has_left.set(());
         std::future::pending().await
@@ -110,7 +112,7 @@ async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
     match futures::future::try_join(client.output.write_all(&mut writer), running).await {
         Ok(((), end)) => {
             if !stop.is_stopped() {
-                linger(reader).await;
+                linger(reader.clone()).await;
             }
             end
         }

@@ -1,13 +1,14 @@
 //! Reads the requests of a connection ahead of their commands, and so notices a client that leaves while it is blocked.
 //! Invariants: memory is taken from the node's budget as bytes arrive, never by an announced length; a client that has
 //! yet to log in takes none, and has one small request read at a time; a write waits for its quota before it takes any.
+//! A throttled request whose client has left is dropped with all input behind it, because Redis clients retry.
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use node_core::access::Rate;
 use node_core::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::AsyncReadExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wire::resp::{Command, Decoder, Limits, Request, Verb};
@@ -16,6 +17,7 @@ use super::client::Client;
 use super::failure::End;
 use super::output::{STALL, STEP_WITHIN};
 use super::quota::{self, Writes};
+use super::socket::SharedSocket;
 
 /// How long a client has to log in, if it must. People type their password at `redis-cli`.
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(30);
@@ -55,9 +57,9 @@ pub enum Ended {
     Connection(End),
 }
 
-pub struct Input<'a, R> {
+pub struct Input<'a> {
     client: &'a Client,
-    socket: R,
+    socket: SharedSocket,
     bytes: BytesMut,
     /// When the last read from the socket ended.
     read_at: Instant,
@@ -70,8 +72,8 @@ pub struct Input<'a, R> {
     writes: Writes,
 }
 
-impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
-    pub fn new(client: &'a Client, socket: R) -> Self {
+impl<'a> Input<'a> {
+    pub fn new(client: &'a Client, socket: SharedSocket) -> Self {
         let allowance = client.shared.budget.unscaled_connection();
         let own = Arc::new(Semaphore::new(SMALL_BYTES));
         Self {
@@ -107,7 +109,8 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             }
             match answered {
                 Some(answered) if self.login_until.is_some() => drop(answered.await),
-                Some(answered) => self.while_here(answered).await,
+                // If the client has left, the requests that it has sent still run, up to the first throttled one.
+                Some(answered) => _ = self.while_here(answered).await,
                 None => {}
             }
         }
@@ -118,22 +121,21 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
         if self.client.throttle().has_quotas() { Command::of(&request.words).ok().map(|it| it.verb) } else { None }
     }
 
-    /// Waits, and reads a little ahead to notice a client that has left; what it has sent is then carried out at once.
-    /// Behind more bytes only a reply can show that the client has gone, so the wait ends after `STALL`.
-    async fn while_here(&mut self, wait: impl Future) {
+    /// Waits, and reads a little ahead. Fails if that shows that the client has left. Behind more bytes than the socket
+    /// holds, only a reply can show that the client has gone, so the wait ends after `STALL`.
+    async fn while_here(&mut self, wait: impl Future) -> Result<(), Ended> {
         let leaves = async {
             while self.bytes.len() < SMALL_BYTES {
-                if self.read(None).await.is_err() {
-                    return;
-                }
+                self.read(None).await?;
             }
             sleep(STALL).await;
             self.client.stalled.notify_waiters();
+            Ok::<(), Ended>(())
         };
         tokio::select! {
             biased;
-            _ = wait => {}
-            () = leaves => {}
+            _ = wait => Ok(()),
+            result = leaves => result,
         }
     }
 
@@ -142,6 +144,7 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
         let mut covered = SMALL_BYTES;
         let mut step_until = None;
         let mut has_waited = false;
+        let mut was_throttled = false;
         loop {
             let is_stranger = self.client.is_stranger();
             self.login_until = is_stranger.then(|| self.login_until.unwrap_or_else(|| Instant::now() + LOGIN_WITHIN));
@@ -155,10 +158,15 @@ impl<'a, R: AsyncRead + Unpin> Input<'a, R> {
             let is_large = request.is_none() && bytes > covered && !is_stranger && client.throttle().has_quotas();
             let is_write = is_large || verb.is_some_and(quota::writes);
             if is_write && !std::mem::replace(&mut has_waited, true) && self.writes.must_wait(client) {
-                Box::pin(self.while_here(client.throttle().wait(Rate::Produce))).await;
+                Box::pin(self.while_here(client.throttle().wait(Rate::Produce))).await?;
+                was_throttled = true;
                 if request.is_none() {
                     continue;
                 }
+            }
+            // The end of the input may arrive only with the last bytes of a large request.
+            if was_throttled && self.socket.is_closed_by_peer() {
+                return Err(Ended::Connection(End::Closed));
             }
             if let Some((verb, request)) = verb.zip(request.as_ref()) {
                 self.writes.count(client, verb, request);

@@ -30,6 +30,7 @@ mod input;
 mod output;
 mod pipeline;
 mod quota;
+mod socket;
 mod stats;
 mod transactions;
 mod words;

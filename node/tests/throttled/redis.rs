@@ -1,4 +1,7 @@
 //! Writes, reads and connections of Redis clients under a quota.
+use std::net::Shutdown;
+use std::time::Duration;
+
 use model::controller::quotas::QuotaEntity;
 use node::seams::formats::Formats;
 
@@ -49,4 +52,28 @@ async fn a_client_without_a_place_is_told_and_closed() {
     let node = start_with_doors(Formats::OURS).await;
     set(&node, QuotaEntity::of_user("ANONYMOUS"), "max-connections", Some(0.0)).await;
     assert_eq!(replies(send(&node, "PING")), "-ERR max number of clients reached\r\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_throttled_write_and_all_behind_it_are_dropped_when_the_client_leaves() {
+    let node = start_with_doors(Formats::OURS).await;
+    set(&node, slow(), "producer_byte_rate", Some(1.0)).await;
+    let add = |bytes: usize| format!("XADD jobs * n {};", "x".repeat(bytes));
+    run(&node, &format!("CLIENT SETNAME slow;{}PING", add(1_000)));
+
+    // The last two exceed what the node reads ahead.
+    let abandoned = [add(1), format!("MULTI;{}EXEC;", add(1)), add(100_000), add(10_000).repeat(10)].map(|writes| {
+        let socket = send(&node, &format!("CLIENT SETNAME slow;{writes}DEL jobs"));
+        socket.shutdown(Shutdown::Write).unwrap();
+        socket.peek(&mut [0]).unwrap();
+        socket
+    });
+    // Each write must begin to wait before the quota is removed.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    set(&node, slow(), "producer_byte_rate", None).await;
+
+    for socket in abandoned {
+        assert_eq!(replies(socket).replace("+OK\r\n", ""), "");
+    }
+    assert_eq!(run(&node, "XLEN jobs"), ":1\r\n+OK\r\n");
 }

@@ -108,6 +108,10 @@ impl Io for Encrypted {
     fn keep_alive(&self) {
         self.socket().keep_alive();
     }
+
+    fn is_closed_by_peer(&self) -> bool {
+        self.socket().is_closed_by_peer()
+    }
 }
 
 impl AsyncRead for Encrypted {
