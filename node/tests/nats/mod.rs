@@ -2,6 +2,7 @@
 //! and the nodes run on the runtime's others.
 mod bursts;
 mod carried;
+mod inactive;
 mod index;
 mod jobs;
 mod positions;

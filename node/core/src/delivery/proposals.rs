@@ -52,6 +52,8 @@ pub(crate) struct TakeResult {
 pub(crate) enum Proposal {
     /// A command that needs no planning.
     Run(Command, Responder<Reply>),
+    /// Like `Run`, but dropped unless the Raft term is still the given one.
+    RunInTerm(u64, Command, Responder<Reply>),
     /// A request for messages, which the proposer must choose before it can build the command.
     Take(CursorRef, QueuedTake),
     /// Changes to a cursor's rules, as pairs of name and value.
@@ -78,6 +80,12 @@ impl ProposalQueue {
     /// the command.
     pub(crate) fn queue(&self, command: Command) -> impl Future<Output = Result<Reply>> + use<> {
         await_response(self.push(|responder| Proposal::Run(command, responder)))
+    }
+
+    /// Like `run`, for a decision that rests on the leader's memory in `term`. Fails with `Retry` in a later term,
+    /// because another leader may have served clients in between.
+    pub(crate) async fn run_in_term(&self, term: u64, command: Command) -> Result<Reply> {
+        await_response(self.push(|responder| Proposal::RunInTerm(term, command, responder))).await
     }
 
     /// Whether a share group acknowledgement with this many offset ranges may be queued.

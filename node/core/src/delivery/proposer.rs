@@ -108,7 +108,7 @@ impl Proposer {
             }
             if has_recalled {
                 let began = Instant::now();
-                has_recalled = Box::pin(self.propose_batch(proposals)).await && is_unbroken();
+                has_recalled = Box::pin(self.propose_batch(term, proposals)).await && is_unbroken();
                 stall = began.elapsed();
                 self.windows.report_full(&self.log);
             }
@@ -141,7 +141,7 @@ impl Proposer {
     /// Returns false if share group messages must be recalled next. Either the entry's outcome is unknown, which makes
     /// consumers give up their messages, or the entry completed a restore, whose cursors name consumers that were never
     /// connected to this log.
-    async fn propose_batch(&mut self, proposals: Vec<Proposal>) -> bool {
+    async fn propose_batch(&mut self, term: u64, proposals: Vec<Proposal>) -> bool {
         let mut takes: BTreeMap<CursorRef, Vec<QueuedTake>> = BTreeMap::new();
         let mut others = Vec::new();
         let mut responders = Vec::new();
@@ -156,7 +156,8 @@ impl Proposer {
                     of_cursor.retain(|earlier| earlier.token != queued.token);
                     of_cursor.push(queued);
                 }
-                Proposal::Run(command, responder) => {
+                Proposal::RunInTerm(decided_in, ..) if decided_in != term => {}
+                Proposal::Run(command, responder) | Proposal::RunInTerm(_, command, responder) => {
                     // Move a share group's acknowledgement ahead, so that takes in this entry can use the freed locks.
                     let overtakes = matches!(command, Command::Change(_, Change::Acknowledge(_)));
                     let index = if overtakes { leading_accepts(&others) } else { others.len() };
@@ -189,6 +190,10 @@ impl Proposer {
             others.into_iter().chain(planned.iter().map(PlannedTake::command)).chain(later).collect();
         if commands.is_empty() {
             return true;
+        }
+        // Planning reads the log, which can outlast the term.
+        if self.log.local.raft().status().borrow().term != term {
+            return false;
         }
 
         commands.iter().for_each(|command| self.windows.note_command(&self.log, command));

@@ -27,7 +27,7 @@ use model::stream::{Change, Command, Cursor, CursorRef, Replacement, Reply, Rule
 use parking_lot::Mutex;
 
 use self::describe::pending;
-use self::expiry::CursorUsage;
+use self::expiry::{CursorUsage, RequestGuard};
 use super::activity::ConsumerActivity;
 use super::advisories::AdvisoryListener;
 use super::filter::CursorFilters;
@@ -87,6 +87,7 @@ impl ConsumerLeader {
     /// Serves one request for the cursor called `name`. Returns the response and the record batches attached to it.
     pub(crate) async fn serve_cursor(&self, name: &str, call: CursorCall) -> Result<(Outcome, Vec<Bytes>)> {
         let which = self.cursor_for(name, &call).await?;
+        let _in_use = RequestGuard::admit(&self.usage, which, &call)?;
         let change = |change| self.log.change(Command::Change(which, change));
 
         let waiter_id = call.waiter_id();
@@ -253,7 +254,7 @@ impl ConsumerLeader {
     /// Clears the cached state when leadership changes. Keeps the consumers' poll times, which are valid in any term.
     pub(crate) fn reset_cache(&self) {
         self.filters.clear();
-        *self.usage.lock() = CursorUsage::default();
+        self.usage.lock().reset();
         self.full.lock().clear();
         self.pauses.lock().clear();
     }

@@ -70,6 +70,10 @@ impl ReaderLeader {
     /// Handles a named-cursor request whose name belongs to a reader. Returns `None` if the reader had to be promoted
     /// to a named cursor; the caller must then pass the request on to that cursor.
     pub(crate) async fn serve_as_cursor(&self, which: ReaderRef, call: &CursorCall) -> Result<Option<Outcome>> {
+        // The retry finds the reader gone, so a client that creates it again gets a new one.
+        if self.with_reader(&which, |live| live.has_expired)? == Some(true) {
+            return Err(CallError::Retry);
+        }
         Ok(Some(match call {
             _ if call.is_for_group() => return self.log.confirm().await.and(Err(StreamRefusal::Exists.into())),
             CursorCall::Describe => {

@@ -1,6 +1,5 @@
 //! Deletes exclusive queues whose node could not: a restarted node deletes those of its earlier process, and the
 //! controller's leader deletes those of dead nodes and of nodes that have disconnected their clients.
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +33,9 @@ impl Queues {
                 continue;
             }
             checked_version = Some(image.version);
-            for (vhost, node, but) in self.orphaned(&image, leads) {
+            let node = self.node_id();
+            let but = Some(self.owner(0).boot);
+            for vhost in self.orphaned(&image) {
                 let dropped =
                     self.change_topology(&Caller::owner(), &vhost, TopologyChange::DropOwned { node, but }).await;
                 match dropped {
@@ -59,30 +60,28 @@ impl Queues {
         }
     }
 
-    /// The virtual hosts and nodes with orphaned queues, each with the boot id whose queues stay.
-    fn orphaned(&self, image: &Image, leads_controller: bool) -> BTreeSet<(String, NodeId, Option<u64>)> {
+    /// The virtual hosts with exclusive queues of an earlier process of this node.
+    fn orphaned(&self, image: &Image) -> Vec<String> {
         let here = self.owner(0);
-        let mut orphaned = BTreeSet::new();
+        let mut orphaned = Vec::new();
         for (name, vhost) in image.topology.vhosts.iter() {
-            for (node, boot) in vhost.owning_processes() {
-                if node == here.node && boot != here.boot {
-                    orphaned.insert((name.to_string(), node, Some(here.boot)));
-                } else if leads_controller && self.router.is_gone(node) {
-                    orphaned.insert((name.to_string(), node, None));
-                }
+            if vhost.owning_processes().any(|(node, boot)| node == here.node && boot != here.boot) {
+                orphaned.push(name.to_string());
             }
         }
         orphaned
     }
 }
 
-/// The exclusive queues whose nodes are out of service and have closed all AMQP connections. The library's in-process
-/// connections stay open, but declare no exclusive queues.
+/// The exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections. The library's
+/// in-process connections stay open, but declare no exclusive queues.
 ///
 /// `earlier` must be older than the nodes' last heartbeats. It then lacks any queue that a client has declared after
 /// its node has recovered.
 fn disconnected(queues: &Queues, earlier: &Image) -> Vec<Arc<Queue>> {
-    let has_disconnected = |node: NodeId| queues.is_alive(node) && queues.verdicts().of(node).disconnects_clients;
+    let has_disconnected = |node: NodeId| {
+        queues.router.is_gone(node) || (queues.is_alive(node) && queues.verdicts().of(node).disconnects_clients)
+    };
     let mut found = Vec::new();
     for vhost in earlier.topology.vhosts.values() {
         if vhost.owning_processes().any(|(node, _)| has_disconnected(node)) {
@@ -111,5 +110,8 @@ async fn delete_all(queues: &Queues, orphans: &[Arc<Queue>]) {
             tracing::info!(%error, "failed to delete the exclusive queues of disconnected clients; retrying");
             return;
         }
+    }
+    if !orphans.is_empty() {
+        tracing::info!(count = orphans.len(), "deleted the exclusive queues of disconnected clients");
     }
 }

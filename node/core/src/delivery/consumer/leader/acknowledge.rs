@@ -17,6 +17,10 @@ impl ConsumerLeader {
         receipts: Vec<Receipt>,
     ) -> Result<Outcome> {
         self.note_use(name, Duration::ZERO);
+        // A keep-alive commits nothing, and would be lost on a deposed leader.
+        if receipts.is_empty() {
+            self.log.confirm().await?;
+        }
         self.acknowledge(which, receipts).await.map(|()| Outcome::Changed(0))
     }
 

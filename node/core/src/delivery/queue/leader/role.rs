@@ -52,6 +52,8 @@ impl Leader {
                 None if self.usage.ending => self.start_deletion(),
                 None => {
                     self.discovery.prolong();
+                    // No client could renew the queue while it was closed, even if the term is the same.
+                    self.timers.used = Instant::now();
                     self.log.open.store(true, Ordering::Release);
                     self.log.needs_maintenance.notify_one();
                 }

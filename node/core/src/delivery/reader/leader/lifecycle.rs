@@ -182,11 +182,13 @@ impl ReaderLeader {
 
         let mut next_at = table.commit_at.unwrap_or(now);
         let mut expired = Vec::new();
-        for (which, live) in &table.live {
-            match live.expires_at() {
-                Some(end) if end <= now => expired.push(which.clone()),
-                Some(end) => next_at = next_at.min(end),
-                None => {}
+        for (which, live) in &mut table.live {
+            let Some(end) = live.expires_at() else { continue };
+            live.has_expired |= end <= now;
+            if live.has_expired {
+                expired.push(which.clone());
+            } else {
+                next_at = next_at.min(end);
             }
         }
         let next_at = next_at.max(now + SWEEP_INTERVAL_MIN);

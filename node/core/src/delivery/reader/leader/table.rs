@@ -42,6 +42,8 @@ pub(super) struct Hold {
 
 /// The leader's in-memory state for one reader.
 pub(super) struct LiveReader {
+    /// Whether the leader has decided to close the reader for inactivity.
+    pub(super) has_expired: bool,
     pub(super) selection: Arc<ReaderFilter>,
     /// The furthest position up to which a gateway has reported sending messages.
     pub(super) sent: Delivered,
@@ -104,6 +106,7 @@ impl LiveReader {
             expires: expires_ms
                 .map(|ms| Duration::from_millis(ms.clamp(0, model::limits::QUEUE_MS_MAX).unsigned_abs())),
             offer,
+            has_expired: false,
         }
     }
 
