@@ -230,7 +230,22 @@ fn foreign_properties(record: &Record) -> (RawProperties, Headers) {
     let all = record.headers.clone().chain(key_header(record));
     let (headers, others) = tabulate(&Table::default(), all, text_or_bytes);
     let timestamp = u64::try_from(record.timestamp_ms / 1_000).ok();
-    (Properties { headers, timestamp, ..Properties::default() }.to_raw(), others)
+    let mut properties = Properties { headers, timestamp, ..Properties::default() };
+
+    // Some producers, such as Debezium's outbox router, can set only text headers.
+    for header in record.headers.clone() {
+        let property = match &header.key[..] {
+            b"content-type" => &mut properties.content_type,
+            b"amqp.content-encoding" => &mut properties.content_encoding,
+            b"amqp.message-id" => &mut properties.message_id,
+            b"amqp.correlation-id" => &mut properties.correlation_id,
+            b"amqp.type" => &mut properties.kind,
+            _ => continue,
+        };
+        let text = header.value.filter(|value| str::from_utf8(value).is_ok());
+        *property = text.and_then(|text| ShortStr::new(text).ok());
+    }
+    (properties.to_raw(), others)
 }
 
 /// Extends a record's `stored` AMQP properties with `key` and with the extra record headers that its producer has

@@ -464,3 +464,11 @@ async fn any_node_tells_how_a_queue_stands() {
     let after = until("another leader", || async { reports.queue_stats(&queue).await }).await;
     assert_eq!((after.counts.ready, after.dead), (before.counts.ready, before.dead), "replicated counts stay");
 }
+
+#[tokio::test]
+async fn the_rejection_of_a_topic_with_several_partitions_names_a_remedy() {
+    let node = start().await;
+    node.topic("jobs", 2).await;
+    let declared = node.rooms().queues.declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await;
+    assert!(declared.unwrap_err().to_string().ends_with("declare the queue before producers write to it"));
+}

@@ -121,3 +121,19 @@ fn a_header_of_the_table_never_becomes_the_properties() {
     assert_eq!(record.headers.names().filter(|name| *name == PROPERTIES).count(), 1);
     assert_eq!(Content::from_record(record, "q").properties.read().user_id, None);
 }
+
+#[test]
+fn text_headers_set_properties_unless_the_record_has_its_own() {
+    let read = |headers: &[(&str, Option<&str>)]| Content::from_record(record_with(headers), "q").properties.read();
+    let names = ["content-type", "amqp.content-encoding", "amqp.message-id", "amqp.correlation-id", "amqp.type"];
+    let got = read(&names.map(|name| (name, Some(name))));
+    let table = got.headers.expect("headers");
+    let properties = [got.content_type, got.content_encoding, got.message_id, got.correlation_id, got.kind];
+    assert_eq!(properties, names.map(|name| Some(short(name))));
+    assert!(names.into_iter().all(|name| table.get(name).is_some()));
+
+    let long = "x".repeat(256);
+    assert_eq!(read(&[("content-type", Some(long.as_str()))]).content_type, None);
+    assert_eq!(read(&[("Content-Type", Some("a/b"))]).content_type, None);
+    assert_eq!(read(&[("content-type", Some("a/b")), ("amqp.properties", Some("\0\0"))]).content_type, None);
+}

@@ -70,6 +70,17 @@ impl From<Error> for TopologyFailure {
     }
 }
 
+/// Adds a remedy to the rejection of a topic with several partitions. The controller's own text is the result of a
+/// released command, so it never changes.
+fn with_remedy(mut failure: TopologyFailure) -> TopologyFailure {
+    if let TopologyFailure::Refused(TopologyError::Precondition(why)) = &mut failure
+        && why.ends_with("a single partition can be a queue")
+    {
+        why.push_str("; use another name, or delete the topic and declare the queue before producers write to it");
+    }
+    failure
+}
+
 fn default_vhost() -> String {
     DEFAULT_VHOST.to_owned()
 }
@@ -146,7 +157,7 @@ impl Queues {
         }
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
-        self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new)).await?;
+        self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new)).await.map_err(with_remedy)?;
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
         // Apply does not compare the order, and another declaration may have come first.
