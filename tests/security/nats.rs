@@ -63,6 +63,7 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
     let node = site.node();
     let refusal = |login: Value| Nats::plain(node.nats()).unwrap().connect(login).err().expect("a refusal");
     assert_eq!(flags(node), [""; 0]);
+    Nats::plain(node.nats()).unwrap().connect(json!({"auth_token": "ignored without users"})).unwrap();
     assert_has(&site.as_owner("tls init"), "warning: nats.js");
     site.write("ca.pem", &site.as_owner("tls ca"));
     let ca = site.path("ca.pem");

@@ -145,7 +145,8 @@ async fn admit(
         access.refuse(&caller, refusal);
         return Err("Secure Connection - TLS Required".to_owned());
     }
-    if [&options.auth_token, &options.nkey, &options.jwt].iter().any(|given| !given.is_empty()) {
+    let has_token = !options.auth_token.is_empty() && !access.ignores_token();
+    if has_token || !options.nkey.is_empty() || !options.jwt.is_empty() {
         access.refuse_login(&caller).await;
         return Err(VIOLATION.to_owned());
     }
