@@ -141,6 +141,7 @@ impl From<base::Error> for Problem {
     fn from(error: base::Error) -> Self {
         let status = match &error {
             base::Error::UnknownPartition => StatusCode::NOT_FOUND,
+            base::Error::Rejected(_) => StatusCode::CONFLICT,
             base::Error::Busy => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
@@ -150,7 +151,10 @@ impl From<base::Error> for Problem {
 
 impl From<AskError> for Problem {
     fn from(error: AskError) -> Self {
-        Self::unavailable(error.to_string())
+        match &error {
+            AskError::Refused(remote) if remote.is_stream_rejection() => Self::conflict(error.to_string()),
+            _ => Self::unavailable(error.to_string()),
+        }
     }
 }
 

@@ -65,14 +65,19 @@ impl From<Forbidden> for Failure {
 
 impl From<base::Error> for Failure {
     fn from(error: base::Error) -> Self {
-        let status = if error == base::Error::UnknownPartition { MISSING } else { UNAVAILABLE };
+        let status = match error {
+            base::Error::UnknownPartition => MISSING,
+            base::Error::Rejected(_) => REFUSED,
+            _ => UNAVAILABLE,
+        };
         Self::new(status, error)
     }
 }
 
 impl From<AskError> for Failure {
     fn from(error: AskError) -> Self {
-        Self::new(UNAVAILABLE, error)
+        let is_rejected = matches!(&error, AskError::Refused(remote) if remote.is_stream_rejection());
+        Self::new(if is_rejected { REFUSED } else { UNAVAILABLE }, error)
     }
 }
 

@@ -1,12 +1,15 @@
 //! Single records and messages through `/v1` and the console: they land where a client's would, under the same rules.
 use std::net::SocketAddr;
 
+use harness::nats::{Message, Nats};
+use node::seams::formats::Formats;
 use serde_json::{Value, json};
 use wire::kafka::Batch;
 use wire::kafka::batch::Record;
 
 use crate::cluster::admin::{ask, change, fetch};
 use crate::cluster::world::{World, read_request, ready, topic};
+use crate::support::node::start_with_doors;
 
 /// Kafka's own tests give this key the hash 479,470,107, which leaves 3 when divided by 4.
 const KEY_OF_PARTITION_3: &str = "abc";
@@ -132,4 +135,20 @@ async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
     let stored: Vec<Value> = serde_json::from_str(&fetch(admin, "/v1/queues/jobs/messages?body=true").await.2).unwrap();
     assert_eq!(stored.iter().map(|message| &message["body"]).collect::<Vec<_>>(), ["/w==", "console"]);
     assert_eq!(stored[0]["properties"], json!({ "headers": { "n": 1 } }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_a_stream_rejects_is_a_conflict() {
+    let node = start_with_doors(Formats::OURS).await;
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    client.ask("STREAM.CREATE.KV_x", &json!({"subjects": ["$KV.x.>"], "max_msgs_per_subject": 1}));
+    client.ask("STREAM.CREATE.full", &json!({"subjects": ["full"], "max_msgs": 1, "discard": "new"}));
+    client.request(Message::new("full", "1")).unwrap();
+
+    let admin = node.running.addresses().admin;
+    for (topic, dry_run) in [("KV_x", true), ("KV_x", false), ("full", false)] {
+        let record = json!({ "key": "k", "value": "v", "dry_run": dry_run });
+        let (status, problem) = post(admin, &format!("/v1/topics/{topic}/records"), record).await;
+        assert_eq!(status, 409, "{topic}: {problem}");
+    }
 }

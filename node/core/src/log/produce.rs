@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::{Image, Topic};
+use model::stream::{IdRefusal, UnmetCondition};
 use model::{GroupId, PartitionIndex};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader};
@@ -104,6 +105,7 @@ impl Log {
             (None, None) => 0,
         };
         let group = writable_group(topic, partition)?;
+        check_stream(&image, topic).map_err(|unmet| Error::Rejected(IdRefusal::Unmet(unmet).into()))?;
 
         let now_ms = self.clock.stamp_ms();
         let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())));
@@ -152,6 +154,15 @@ impl AdmittedRecord {
     /// Sends the record to its partition's leader, and returns its offset once a majority has it.
     pub async fn send(self) -> Result<i64, AskError> {
         self.log.ask_leader(self.group, Append { log: self.group, batch: self.batch.into() }).await
+    }
+}
+
+/// Rejects a topic whose stream takes no produced record. The state machine decides this too, but not for a dry run.
+fn check_stream(image: &Image, topic: &Topic) -> Result<(), UnmetCondition> {
+    match image.queue_of_topic(topic.id).and_then(|queue| image.subject_stream(queue)) {
+        Some(stream) if stream.limits.is_sealed => Err(UnmetCondition::Sealed),
+        Some(stream) if stream.limits.is_indexed => Err(UnmetCondition::NeedsKey),
+        _ => Ok(()),
     }
 }
 

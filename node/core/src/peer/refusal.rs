@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
+use model::stream::UnmetCondition;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
@@ -25,6 +26,14 @@ pub enum RemoteError {
 impl RemoteError {
     pub fn failed(error: impl Display) -> Self {
         Self::Failed(error.to_string())
+    }
+
+    /// Whether a stream's rules have rejected a record. Nothing was stored, and an immediate retry fails too.
+    pub fn is_stream_rejection(&self) -> bool {
+        use UnmetCondition::{BytesMax, Expired, KeysMax, MessagesMax, NeedsKey, Sealed};
+        let Self::Failed(text) = self else { return false };
+        let rejections = [BytesMax, Expired, KeysMax, MessagesMax, NeedsKey, Sealed];
+        rejections.map(|unmet| unmet.to_string()).contains(text)
     }
 
     pub(super) fn encode(&self) -> Bytes {
