@@ -145,7 +145,8 @@ async fn admit(
         access.refuse(&caller, refusal);
         return Err("Secure Connection - TLS Required".to_owned());
     }
-    let has_token = !options.auth_token.is_empty() && !access.ignores_token();
+    // nats-server without logins ignores a token. The client gains nothing that it would not have without one.
+    let has_token = !options.auth_token.is_empty() && !shared.rooms.image().security().users.is_empty();
     if has_token || !options.nkey.is_empty() || !options.jwt.is_empty() {
         access.refuse_login(&caller).await;
         return Err(VIOLATION.to_owned());

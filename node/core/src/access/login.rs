@@ -76,12 +76,6 @@ impl Access {
         is_ignored()
     }
 
-    /// Whether a NATS client's token is ignored, as by a nats-server without authentication. The client gains nothing
-    /// that it would not have without the token.
-    pub fn ignores_token(&self) -> bool {
-        !self.switches().requires_login() && self.image().security().users.is_empty()
-    }
-
     async fn check(&self, caller: &Caller, name: &[u8], password: &[u8], known: PasswordSource) -> Option<Principal> {
         let name = str::from_utf8(name).ok()?;
         if let Some(user) = self.image().security().users.get(name) {
