@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::owners::{CONSUMER_BYTES, LEASE_BYTES, OWNER_BYTES, Owners};
 use super::{
-    Change, Claimed, Delivered, Extent, Id, Owner, Part, Position, Reply, Rules, Start, StreamRefusal, StreamState,
-    Take,
+    Change, Claimed, Delivered, Extent, Id, Leases, Owner, Part, Position, Reply, Rules, Start, StreamRefusal,
+    StreamState, Take,
 };
 use crate::apply::At;
 use crate::cursor::ackset::{self, AckSet, Config, OffsetSet, Ranges, Settlement, Verdict};
@@ -186,7 +186,7 @@ impl Cursor {
         if let Some(leases) = &mut rules.leases
             && std::mem::take(&mut leases.adjusts_pending)
         {
-            self.adjust_leases(leases, around.at.leader_ts);
+            adjust_leases(self, leases, around.at.leader_ts);
         }
         let config = Config { dead_letters: rules.dead_letter_topic.is_some(), ..Config::default() };
         self.identity.rules = rules;
@@ -345,5 +345,19 @@ impl Cursor {
         self.set.revive(&dead, &mut self.set_rows);
         self.progress.revived += dead.len() as u64;
         dead.len() as u64
+    }
+}
+
+/// Moves the end of each running lease by the difference between the `new` ack wait and the current one. A message
+/// that is already due stays due.
+fn adjust_leases(cursor: &mut Cursor, new: &Leases, now_ms: i64) {
+    let Some(old) = cursor.leases().filter(|old| old.ack_wait_ms != new.ack_wait_ms).cloned() else { return };
+    let running = cursor.owners.by_due.iter().filter(|(due_ms, _)| *due_ms > now_ms);
+    let bases: Vec<i64> = running.map(|(_, offset)| *offset).collect();
+    for base in bases {
+        cursor.owners.change_range(base, i64::MAX, |owner, lease| {
+            let began_ms = lease.due_ms.saturating_sub(old.due_ms(owner.deliveries, 0));
+            lease.due_ms = new.due_ms(owner.deliveries, began_ms);
+        });
     }
 }

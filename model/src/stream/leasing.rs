@@ -29,20 +29,6 @@ impl Cursor {
         u64::from(std::mem::replace(&mut leases.paused_until_ms, until_ms) != until_ms)
     }
 
-    /// Moves the end of each running lease by the difference between the `new` ack wait and the current one. A message
-    /// that is already due stays due.
-    pub(super) fn adjust_leases(&mut self, new: &Leases, now_ms: i64) {
-        let Some(old) = self.leases().filter(|old| old.ack_wait_ms != new.ack_wait_ms).cloned() else { return };
-        let running = self.owners.by_due.iter().filter(|(due_ms, _)| *due_ms > now_ms);
-        let bases: Vec<i64> = running.map(|(_, offset)| *offset).collect();
-        for base in bases {
-            self.owners.change_range(base, i64::MAX, |owner, lease| {
-                let began_ms = lease.due_ms.saturating_sub(old.due_ms(owner.deliveries, 0));
-                lease.due_ms = new.due_ms(owner.deliveries, began_ms);
-            });
-        }
-    }
-
     pub fn lease(&self, offset: i64) -> Option<Lease> {
         self.owners.leased(offset).map(|(.., lease)| lease)
     }
