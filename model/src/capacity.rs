@@ -141,6 +141,12 @@ pub static ABORTED_TRANSACTIONS: Limit = Limit {
     unit: "aborted transactions",
     advice: "End the oldest open transaction, or raise `storage.compaction_bytes_per_second`.",
 };
+pub static MESSAGE_IDS: Limit = Limit {
+    name: "message_ids",
+    unit: "message ids in the duplicate window",
+    advice: "At the limit, the oldest ids are forgotten before the window ends, so a late retry is stored twice. \
+             Spread the messages over more streams or queues, or configure a shorter window.",
+};
 pub static QUEUE_STATE_BYTES: Limit = Limit {
     name: "queue_state_bytes",
     unit: "bytes of state for delays, TTLs and priorities",

@@ -104,6 +104,11 @@ impl Recent {
         }
     }
 
+    /// Counts the keys of publishers that have not expired at `now`.
+    pub(crate) fn id_count(&self, now: i64) -> usize {
+        self.ends.iter().rev().take_while(|once| !once.has_expired(now)).count()
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = Once> + '_ {
         self.resend_ends.iter().chain(&self.ends).copied()
     }
@@ -136,6 +141,7 @@ mod tests {
         assert_eq!(recent.take(Once::for_resend(slots, 20), 0), [ids]);
         assert_eq!(recent.take(Once { until: 30, key: slots + 1 }, 0), [0]);
         assert!(recent.knows(slots, 19) && !recent.knows(slots, 20));
+        assert_eq!([9, 10, 30].map(|now| recent.id_count(now)), [limits::RECENT_KEYS_MAX, 1, 0]);
         recent.evict(20, usize::MAX);
         assert_eq!(recent.all().count(), 1);
     }

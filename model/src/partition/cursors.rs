@@ -82,6 +82,10 @@ impl Cursors {
         self.recent.all()
     }
 
+    pub(super) fn message_id_count(&self, now_ms: i64) -> usize {
+        self.recent.id_count(now_ms)
+    }
+
     pub(super) fn put_recent_keys(&mut self, keys: Vec<Once>, out: &mut Out) {
         for once in keys {
             self.recent.put(once);

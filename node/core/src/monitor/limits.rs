@@ -16,7 +16,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::coordinator::CoordinatorMachine;
 use model::coordinator::capacity::of_shard;
 use model::coordinator::transaction::eviction;
-use model::partition::capacity::of_partition;
+use model::partition::capacity::{of_message_ids, of_partition};
 use model::stream::capacity::of_strings;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -169,6 +169,8 @@ impl Monitor {
                     let mut fills = of_partition(partition, now_ms);
                     if &*placement.topic == STRINGS_TOPIC {
                         fills.push(of_strings(partition.stream()));
+                    } else {
+                        fills.push(of_message_ids(partition, now_ms));
                     }
                     measurement.add(fills, || log_scope(&image, &placement.topic, placement.index.0));
                 }
