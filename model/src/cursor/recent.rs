@@ -22,7 +22,7 @@ const RESEND_TIMES_END: i64 = i64::MIN / 2;
 /// The deduplication key of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Once {
-    /// Until when a message with the same key is a duplicate, ms since 1970. Encoded differently by [`Once::for_resend`].
+    /// Until when a message with the same key is a duplicate, ms since 1970. For resend keys, see [`Once::for_resend`].
     pub until: i64,
     /// A digest of the publisher's key.
     pub key: u128,
