@@ -96,7 +96,10 @@ impl StreamState {
 
     /// In the order of their names.
     pub fn cursors(&self) -> impl Iterator<Item = (CursorRef, &Cursor)> {
-        self.cursors.numbers.keys().filter_map(|name| self.cursor(name))
+        self.cursors.numbers.values().filter_map(|&number| {
+            let cursor = self.cursors.open.get(&number)?;
+            Some((CursorRef { number, generation: cursor.identity.generation }, cursor))
+        })
     }
 
     pub fn cursor_count(&self) -> usize {

@@ -169,7 +169,8 @@ impl StreamState {
             span = Extent { start: span.start.min(from), next: span.next.max(to) };
         }
 
-        let cursors = self.cursors.open.values().filter(|cursor| counts(cursor));
+        // Cursors skip a record in ascending order, so a descending search soon finds one that still needs it.
+        let cursors = self.cursors.open.values().rev().filter(|cursor| counts(cursor));
         let mut needed = cursors.flat_map(|cursor| cursor.needed(span));
         while !unwanted.is_empty()
             && let Some((from, to)) = needed.next()

@@ -48,6 +48,7 @@
 //! - `proposals` queues a log's takes and commands, and `proposer` commits each batch of them as one Raft entry.
 //! - `maintenance` and `dead_letters` do the leader's background work.
 //! - `subject_index` finds messages by NATS subject, and `key_order` delivers one message of each key at a time.
+//! - `cursor_news` finds the cursors that a write affects, with the index of subject filters in `patterns`.
 //! - `records` reads records by offset; `page` and `acquired` carry them to the consumer.
 //!
 //! Operators inspect cursors through `reports`, and change them through `administration`.
@@ -76,6 +77,7 @@ mod administration;
 mod components;
 mod consumer;
 mod context;
+mod cursor_news;
 mod dead_letters;
 mod delivery_size;
 mod dispatch;
@@ -83,6 +85,7 @@ mod key_order;
 mod leases;
 mod maintenance;
 mod page;
+mod patterns;
 mod proposals;
 mod proposer;
 mod queue;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::consumer::advisories::AdvisoryListener;
 use super::consumer::leader::ConsumerLeader;
+use super::cursor_news::CursorNews;
 use super::maintenance::Maintenance;
 use super::proposals::Result;
 use super::queue::leader::LeadershipHooks;
@@ -26,6 +27,7 @@ pub(crate) struct LogComponents {
     pub(crate) log: Arc<ServedLog>,
     pub(crate) index: Arc<SubjectIndex>,
     pub(crate) stream: Arc<StreamLeader>,
+    pub(crate) news: Arc<CursorNews>,
     pub(crate) wait_queues: Arc<WaitQueues>,
     pub(crate) consumers: Arc<ConsumerLeader>,
     pub(crate) readers: Arc<ReaderLeader>,
@@ -37,14 +39,21 @@ impl LogComponents {
     pub(crate) fn new(log: Arc<ServedLog>, streams: StreamGateway, advisories: AdvisoryListener) -> Self {
         let index = Arc::new(SubjectIndex::new(log.clone()));
         let stream = Arc::new(StreamLeader::new(log.clone(), index.clone(), streams));
-        let wait_queues = Arc::new(WaitQueues::new(log.clone()));
-        let consumers =
-            Arc::new(ConsumerLeader::new(log.clone(), index.clone(), stream.clone(), wait_queues.clone(), advisories));
+        let news = Arc::new(CursorNews::new(log.clone(), index.clone()));
+        let wait_queues = Arc::new(WaitQueues::new(log.clone(), news.clone()));
+        let consumers = Arc::new(ConsumerLeader::new(
+            log.clone(),
+            index.clone(),
+            stream.clone(),
+            news.clone(),
+            wait_queues.clone(),
+            advisories,
+        ));
         let readers = Arc::new(ReaderLeader::new(log.clone(), index.clone(), stream.clone()));
         let share_groups = Arc::new(ShareGroupLeader::new(log.clone(), wait_queues.clone(), consumers.clone()));
         let maintenance =
             Maintenance::new(log.clone(), stream.clone(), consumers.clone(), readers.clone(), share_groups.clone());
-        Self { log, index, stream, wait_queues, consumers, readers, share_groups, maintenance }
+        Self { log, index, stream, news, wait_queues, consumers, readers, share_groups, maintenance }
     }
 }
 

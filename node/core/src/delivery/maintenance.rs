@@ -163,8 +163,12 @@ impl Maintenance {
         // Finding the first matching message is enough to know a cursor's lag. Interest retention deletes a message
         // only when no cursor needs it, so there the filters must examine the whole log.
         let wanted = if limits.retention == RetentionPolicy::Interest { u64::MAX } else { 0 };
-        let until = Instant::now() + INTERVAL_MIN;
         let filters = self.consumers.filters();
+        let idle = Box::pin(filters.maintain_idle()).await?;
+        pause = pause.min(idle.until_due.unwrap_or(INTERVAL_MAX));
+        cursors.retain(|which| !idle.cursors.contains(which));
+
+        let until = Instant::now() + INTERVAL_MIN;
         cursors.sort_by_cached_key(|which| filters.position(*which));
         for which in cursors {
             let filtered = filters.apply_filter(which, wanted, until).await;

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use super::consumer::leader::ConsumerLeader;
 use super::consumer::leader::plan::PlannedTake;
+use super::cursor_news::CursorNews;
 use super::key_order::windows::{WINDOW_IDLE_TIMEOUT, Windows};
 use super::leases::prolongations;
 use super::proposals::{BATCH_MAX, Proposal, QueuedTake};
@@ -44,6 +45,7 @@ const LEASE_INTERVAL: Duration = Duration::from_millis(20);
 /// The loop that proposes all commands for the stream and the named cursors of one log.
 pub(crate) struct Proposer {
     log: Arc<ServedLog>,
+    news: Arc<CursorNews>,
     consumers: Arc<ConsumerLeader>,
     share_groups: Arc<ShareGroupLeader>,
     windows: Windows,
@@ -52,10 +54,11 @@ pub(crate) struct Proposer {
 impl Proposer {
     pub(crate) fn new(
         log: Arc<ServedLog>,
+        news: Arc<CursorNews>,
         consumers: Arc<ConsumerLeader>,
         share_groups: Arc<ShareGroupLeader>,
     ) -> Self {
-        Self { log, consumers, share_groups, windows: Windows::default() }
+        Self { log, news, consumers, share_groups, windows: Windows::default() }
     }
 
     /// Proposes batches until the task is canceled. A batch that cannot be proposed is dropped, which fails its
@@ -229,7 +232,10 @@ impl Proposer {
             commands.insert(0, Command::Upgrade);
         }
 
-        match commit(self.log.local.raft(), entry_of(commands, self.log.context.clock().now())).await {
+        let changed: Vec<CursorRef> = commands.iter().filter_map(cursor_to_signal).collect();
+        let outcome = commit(self.log.local.raft(), entry_of(commands, self.log.context.clock().now())).await;
+        self.news.signal(changed);
+        match outcome {
             Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
             outcome => {
                 let group = self.log.local.group().0;
@@ -244,6 +250,15 @@ impl Proposer {
 fn leading_accepts(commands: &[Command]) -> usize {
     let accepts = |change: &Change| change.only_accepts() || matches!(change, Change::Acknowledge(_));
     commands.iter().take_while(|command| matches!(command, Command::Change(_, change) if accepts(change))).count()
+}
+
+/// Returns the cursor whose long polls must examine it again after this command commits.
+fn cursor_to_signal(command: &Command) -> Option<CursorRef> {
+    match command {
+        Command::Change(_, Change::Skip(_)) => None,
+        Command::Change(which, _) => Some(*which),
+        _ => None,
+    }
 }
 
 /// Whether the log's maintenance task must be woken after this command commits.

@@ -219,9 +219,9 @@ impl Supervisor {
         let offers = self.offers.clone();
         let permits = self.indexing.clone();
         let leading = async move {
-            let LogComponents { log, index, stream, consumers, share_groups, maintenance, .. } = &*running;
+            let LogComponents { log, index, stream, news, consumers, share_groups, maintenance, .. } = &*running;
             let named = join5(
-                Proposer::new(log.clone(), consumers.clone(), share_groups.clone()).run(),
+                Proposer::new(log.clone(), news.clone(), consumers.clone(), share_groups.clone()).run(),
                 send_cursor_dead_letters(log),
                 maintenance.run(&offers),
                 consumers.activity().notify_followers(),
@@ -232,6 +232,7 @@ impl Supervisor {
                 biased;
                 () = leader => {}
                 _never = named => {}
+                () = news.run() => {}
                 () = indexing => {}
             }
         };
@@ -244,6 +245,7 @@ impl Supervisor {
         if let Some((components, task)) = self.leaders.remove(&group) {
             task.abort();
             components.log.end();
+            components.news.reset();
             self.registry.remove(group);
         }
     }

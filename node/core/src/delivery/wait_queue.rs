@@ -13,7 +13,8 @@
 //!
 //! 1. `gateway.rs` creates a `Waiter`, whose id accompanies each take. If a take gets too few messages, the waiter
 //!    stays in the leader's queue, and the gateway long-polls for wake-ups.
-//! 2. `leader.rs` serves the long poll, and wakes the first waiter when the cursor may have messages.
+//! 2. `leader.rs` serves the long poll, and wakes the first waiter when the cursor may have messages. The poll of a
+//!    cursor with a subject filter sleeps until `cursor_news.rs` finds a matching record.
 //! 3. When that waiter's take is planned, `waiters.rs` allocates the available messages to the whole queue, and wakes
 //!    every other waiter that has received an allotment.
 //!

@@ -69,6 +69,7 @@ fn calls() {
             PlanTrim: Call::PlanTrim(whole, DeletePolicy::DropPending);
             TrimStep: Call::TrimStep(trim_step());
             Keyed: Call::Keyed { keys: vec![u128::MAX / 3], with_values: true };
+            Totals: Call::Totals;
         });
 
         let claim = |of| CursorCall::Claim {

@@ -95,6 +95,8 @@ pub enum Call {
         keys: Vec<u128>,
         with_values: bool,
     },
+    /// Like `Usage`, but omits the figures for which the leader would have to read the log. Requires storage level 6.
+    Totals,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -149,7 +149,7 @@ impl SubjectSession {
 
         let stream = Permit::node(self.find(name).ok_or(StreamFailure::Missing)?);
         for _ in 0..LOOKS_MAX {
-            if streams.usage(&stream).await?.version >= version {
+            if streams.totals(&stream).await?.version >= version {
                 return Ok(());
             }
             sleep(AGAIN).await;

@@ -208,7 +208,8 @@ pub async fn account(client: &Client) -> Result<Value> {
     let streams = client.session.all_listening();
     let count = streams.len();
     let asked = streams.into_iter().take(DESCRIPTIONS_MAX).map(|(stream, _)| stream);
-    let usages = stream::iter(asked).map(|stream| async move { client.delivery().streams().usage(&stream).await.ok() });
+    let usages =
+        stream::iter(asked).map(|stream| async move { client.delivery().streams().totals(&stream).await.ok() });
     let usages: Vec<_> = usages.buffer_unordered(AT_ONCE).collect().await;
 
     let limits = [

@@ -44,7 +44,7 @@ async fn has_gaps(client: &Client, stream: &Permit<Read, StreamHandle>) -> Resul
         return Ok(true);
     }
     let is_shared = image.allows(stream.queue(), LogOperation::KafkaTransaction);
-    Ok(is_shared && client.delivery().streams().usage(&client.also(Describe, stream)?).await?.has_transactions)
+    Ok(is_shared && client.delivery().streams().totals(&client.also(Describe, stream)?).await?.has_transactions)
 }
 
 pub async fn range(client: &Client, mut words: Words<'_>, backwards: bool) -> Result<Reply> {

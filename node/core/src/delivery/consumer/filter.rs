@@ -4,6 +4,7 @@
 //! Invariant: filtering ahead makes counts exact and takes cheap, but no delivery relies on it, because each take
 //! applies the filter again.
 mod count;
+mod idle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +14,10 @@ use model::cursor::ackset::Ranges;
 use model::partition::{Extent, PartitionMachine};
 use model::stream::{Change, Command, Cursor, CursorRef};
 use parking_lot::Mutex;
+use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
+use crate::delivery::cursor_news::CursorNews;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 use crate::delivery::records::Visibility;
@@ -29,6 +32,12 @@ pub(super) const FILTER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct CursorFilters {
     log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
+    news: Arc<CursorNews>,
+    /// Shared by the changes of filters until they commit, and held exclusively while skips are checked and queued. A
+    /// skip for an old filter that commits after the change would drop messages that the new filter matches.
+    changes: RwLock<()>,
+    /// Locked until the skips of idle cursors commit, so that concurrent callers do not queue them again.
+    swept: tokio::sync::Mutex<Option<idle::Sweep>>,
     /// Each cursor's filter position: all unread messages below this offset are known to match.
     filtered: Mutex<BTreeMap<CursorRef, i64>>,
     /// For each cursor, the matches that reports have counted beyond the filter position.
@@ -36,13 +45,26 @@ pub(crate) struct CursorFilters {
 }
 
 impl CursorFilters {
-    pub(super) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>) -> Self {
-        Self { log, index, filtered: Mutex::default(), counted: Mutex::default() }
+    pub(super) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>, news: Arc<CursorNews>) -> Self {
+        Self {
+            log,
+            index,
+            news,
+            changes: RwLock::default(),
+            swept: tokio::sync::Mutex::default(),
+            filtered: Mutex::default(),
+            counted: Mutex::default(),
+        }
     }
 
     /// Returns the offset below which all unread messages match the cursor's filter, or `None` if it has not run yet.
     pub(crate) fn position(&self, which: CursorRef) -> Option<i64> {
         self.filtered.lock().get(&which).copied()
+    }
+
+    /// Holds back new skips until the guard is dropped.
+    pub(super) async fn begin_change(&self) -> RwLockReadGuard<'_, ()> {
+        self.changes.read().await
     }
 
     pub(super) fn forget_position(&self, which: CursorRef) {
@@ -52,6 +74,7 @@ impl CursorFilters {
     /// Forgets the positions and counts of all cursors except those in `open`.
     pub(super) fn retain(&self, open: &BTreeSet<CursorRef>) {
         self.filtered.lock().retain(|of, _| open.contains(of));
+        self.news.retain(open);
         self.counted.lock().retain(|of, _| open.contains(of));
     }
 
@@ -90,7 +113,8 @@ impl CursorFilters {
                 return Err(CallError::Retry);
             }
 
-            let mut matches = self.index.matching(&patterns, ranges[0].0..ranges_end, PAGE_MAX, false).await?;
+            let from = self.news.next_candidate(which, &patterns, ranges[0].0).min(ranges_end);
+            let mut matches = self.index.matching(&patterns, from..ranges_end, PAGE_MAX, false).await?;
             // Search on to the next match, so that a single command skips the whole gap.
             while matches.offsets.is_empty() && !matches.rest.is_empty() && Instant::now() < until {
                 matches = self.index.matching(&patterns, matches.rest, PAGE_MAX, false).await?;
@@ -98,11 +122,16 @@ impl CursorFilters {
             let upto = matches.rest.start.min(ranges_end);
             let skipped = without(&ranges, matches.offsets.into_iter(), upto);
             // The filter may have been reconfigured during the search.
+            let unchanged = self.changes.write().await;
             if self.log.with_cursor(which, |cursor, _| cursor.filter() != patterns)? {
                 return Err(CallError::Retry);
             }
             if skipped != Ranges::default() {
-                self.log.proposals.run(Command::Change(which, Change::Skip(skipped))).await?;
+                let commit = self.log.proposals.queue(Command::Change(which, Change::Skip(skipped)));
+                drop(unchanged);
+                commit.await?;
+            } else {
+                drop(unchanged);
             }
             self.filtered.lock().insert(which, upto);
             tokio::task::yield_now().await;

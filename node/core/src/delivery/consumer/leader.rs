@@ -31,6 +31,7 @@ use self::expiry::{CursorUsage, RequestGuard};
 use super::activity::ConsumerActivity;
 use super::advisories::AdvisoryListener;
 use super::filter::CursorFilters;
+use crate::delivery::cursor_news::CursorNews;
 use crate::delivery::page::packed;
 use crate::delivery::proposals::Result;
 use crate::delivery::served_log::{POLL_TIMEOUT, ServedLog};
@@ -60,11 +61,12 @@ impl ConsumerLeader {
         log: Arc<ServedLog>,
         index: Arc<SubjectIndex>,
         stream: Arc<StreamLeader>,
+        news: Arc<CursorNews>,
         wait_queues: Arc<WaitQueues>,
         advisory_listener: AdvisoryListener,
     ) -> Self {
         Self {
-            filters: CursorFilters::new(log.clone(), index),
+            filters: CursorFilters::new(log.clone(), index, news),
             activity: ConsumerActivity::new(log.clone()),
             log,
             stream,
@@ -200,6 +202,7 @@ impl ConsumerLeader {
     /// Commits `change` and restarts the cursor's filter, because the change may leave unread messages that the filter
     /// has not examined.
     async fn change_and_refilter(&self, which: CursorRef, change: Change) -> Result<Outcome> {
+        let _changing = self.filters.begin_change().await;
         let changed = self.log.change(Command::Change(which, change)).await;
         self.filters.forget_position(which);
         changed

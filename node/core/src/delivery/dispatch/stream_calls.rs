@@ -36,6 +36,7 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
             Outcome::Stream(log.confirmed(|machine| machine.stream().view(machine.stable_extent())).await?)
         }
         Call::Usage => Outcome::Usage(Report(stream.usage().await?)),
+        Call::Totals => Outcome::Usage(Report(stream.totals().await?)),
         Call::Subjects { patterns, span } => {
             log.confirm().await?;
             Outcome::Subjects(Report(index.count_subjects(&patterns, span).await?))
@@ -98,6 +99,8 @@ async fn serve_consumer(components: &LogComponents, name: &str, call: CursorCall
 
 /// Lists the log's named cursors in the `Outcome`, and its readers in the accompanying byte buffers.
 async fn list_cursors(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>)> {
+    // Ignore errors: without the skips, the numbers of unread messages are upper bounds.
+    let _or_bounds = Box::pin(components.consumers.filters().sweep_idle()).await;
     let views = components.log.confirmed(|machine| {
         let stream = machine.stream();
         stream.cursors().map(|(_, cursor)| cursor.view(stream, extent_of(cursor, machine))).collect()

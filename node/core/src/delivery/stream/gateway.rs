@@ -207,6 +207,15 @@ impl StreamGateway {
         }
     }
 
+    /// Like `usage`, but may omit `keys` and `first_ms`. From storage level 6 on, the leader reads no records.
+    pub async fn totals(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Usage, StreamError> {
+        let call = if self.context().image().require(Level::V6).is_ok() { Call::Totals } else { Call::Usage };
+        match self.call(stream, call).await?.0 {
+            Outcome::Usage(usage) => Ok(usage.0),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Returns one page of the records in `span` whose subject matches `pattern`. The page is empty only if no record
     /// matches, and may hold more than `span.count` records.
     pub async fn search(

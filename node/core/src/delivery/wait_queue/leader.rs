@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::partition::PartitionMachine;
-use model::stream::{Cursor, CursorRef};
+use model::stream::CursorRef;
 use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::waiters::{Demand, Supply, WAITER_TIMEOUT, WaitQueue};
+use crate::delivery::cursor_news::CursorNews;
 use crate::delivery::leases::until_due;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::{QueuedTake, Result};
@@ -21,13 +20,16 @@ use crate::rpc::streams::{CallError, Outcome, WaiterId};
 
 /// Limits how many available messages one allocation counts individually, however many the waiters want.
 const COUNTED_MAX: usize = 16 * PAGE_MAX;
+/// How long a cursor at its limit of pending messages ignores changes of the log. Acknowledgements signal the cursor
+/// directly, so only the removal of a pending message's record is noticed this late.
+const FULL_CURSOR_DELAY: Duration = Duration::from_millis(250);
 
 /// The wait queues of one log on its leader. Gives each take its allotment, and reports wake-ups to the gateways.
 pub(crate) struct WaitQueues {
     log: Arc<ServedLog>,
     state: Mutex<State>,
-    /// Signals the open long polls that a waiter may have been woken, or may need a wake-up.
-    changes: watch::Sender<()>,
+    /// Signals a cursor's long polls that a waiter may have been woken, or may need a wake-up.
+    news: Arc<CursorNews>,
 }
 
 #[derive(Default)]
@@ -37,9 +39,19 @@ struct State {
     swept: Option<Instant>,
 }
 
+/// What a long poll can expect from its cursor.
+struct Outlook {
+    /// The time until a message is due for redelivery, or until the cursor's pause ends.
+    due: Option<Duration>,
+    /// The log's applied index, if the cursor may be able to deliver unread messages.
+    unread_at: Option<u64>,
+    /// The delay after which any change of the log concerns the cursor. `None` if only a signal does.
+    follows_log_after: Option<Duration>,
+}
+
 impl WaitQueues {
-    pub(crate) fn new(log: Arc<ServedLog>) -> Self {
-        Self { log, state: Mutex::default(), changes: watch::Sender::default() }
+    pub(crate) fn new(log: Arc<ServedLog>, news: Arc<CursorNews>) -> Self {
+        Self { log, state: Mutex::default(), news }
     }
 
     /// Lowers the allotment of each take to its fair part of the cursor's available messages. `supply` counts those
@@ -59,7 +71,7 @@ impl WaitQueues {
         let (allotments, has_waiters) =
             self.with(which, |queue| (queue.allocate(&demands, supply, Instant::now()), !queue.is_empty()));
         if has_waiters || queued > 0 {
-            self.changes.send_replace(());
+            self.news.signal([which]);
         }
         // With a supply of zero the takes keep their allotments, so that the planner still reads the log. The supply
         // omits records that the cursor's filter has not reached, and the filter may be unable to advance.
@@ -81,22 +93,19 @@ impl WaitQueues {
         gateway: u64,
         waiters: Vec<(WaiterId, usize)>,
     ) -> Result<Outcome> {
-        let mut news = self.log.local.news();
-        let mut changes = self.changes.subscribe();
+        let mut pulses = self.log.local.news();
+        let mut changes = self.news.subscribe(which);
         let until = Instant::now() + POLL_TIMEOUT;
         self.with(which, |queue| queue.renew(gateway, &waiters, Instant::now()));
 
         while self.log.is_open() {
             let now = Instant::now();
-            let now_ms = self.log.wall_ms();
-            let (due, unread_at) = self.log.with_cursor(which, |cursor, machine| {
-                (until_due(cursor, machine, now_ms), unread_at(cursor, machine, now_ms))
-            })?;
+            let Outlook { due, unread_at, follows_log_after } = self.outlook(which)?;
             let (wake_ups, has_waiter, lapse) = self.with(which, |queue| {
                 queue.expire(now);
                 let has_news = due == Some(Duration::ZERO) || unread_at.is_some_and(|at| queue.is_behind(at, now));
                 if has_news && queue.wake_first(now) {
-                    self.changes.send_replace(());
+                    self.news.signal([which]);
                 }
                 (queue.take_wake_ups(gateway), queue.has_waiter_of(gateway), queue.next_expiry())
             });
@@ -108,14 +117,46 @@ impl WaitQueues {
 
             let next_due = due.filter(|pause| !pause.is_zero()).map(|pause| now + pause.min(POLL_TIMEOUT));
             let wake = next_due.into_iter().chain(lapse).fold(until, Instant::min);
+            let log_changed = async {
+                match follows_log_after {
+                    None => std::future::pending().await,
+                    Some(Duration::ZERO) => {}
+                    Some(delay) => sleep(delay).await,
+                }
+                pulses.changed().await
+            };
             tokio::select! {
                 biased;
-                changed = news.changed() => changed.map_err(|_| CallError::Retry)?,
+                changed = log_changed => changed.map_err(|_| CallError::Retry)?,
                 _ = changes.changed() => {}
                 () = sleep_until(wake) => {}
             }
         }
         Err(CallError::Retry)
+    }
+
+    fn outlook(&self, which: CursorRef) -> Result<Outlook> {
+        let now_ms = self.log.wall_ms();
+        self.log.with_cursor(which, |cursor, machine| {
+            let idle = Outlook { due: until_due(cursor, machine, now_ms), unread_at: None, follows_log_after: None };
+            if cursor.pause_at(now_ms).is_some() {
+                return idle;
+            }
+            if cursor.credit() == 0 {
+                return Outlook { follows_log_after: Some(FULL_CURSOR_DELAY), ..idle };
+            }
+
+            let mut extent = extent_of(cursor, machine);
+            let unmatched = self.news.unmatched(which, cursor, machine);
+            if let Some(unmatched) = &unmatched {
+                extent.next = unmatched.start;
+            }
+            let unread_at = cursor.unread(extent).next().map(|_| machine.applied().0);
+            if unmatched.is_some() && unread_at.is_none() {
+                return idle;
+            }
+            Outlook { unread_at, follows_log_after: Some(Duration::ZERO), ..idle }
+        })
     }
 
     /// Returns how many consumers, on all nodes, wait for the cursor called `name`.
@@ -131,7 +172,7 @@ impl WaitQueues {
 
     pub(crate) fn leave(&self, which: CursorRef, gateway: u64, numbers: &[u64]) {
         self.with(which, |queue| queue.leave(gateway, numbers));
-        self.changes.send_replace(());
+        self.news.signal([which]);
     }
 
     /// Moves a waiter to the front of the queue after its take has received none of its allotted messages.
@@ -148,6 +189,7 @@ impl WaitQueues {
             state.swept = Some(now);
             state.queues.values_mut().for_each(|queue| queue.expire(now));
             state.queues.retain(|_, queue| !queue.is_empty());
+            self.news.drop_unused_signals();
         }
 
         let mut queue = state.queues.remove(&which).unwrap_or_default();
@@ -157,11 +199,4 @@ impl WaitQueues {
         }
         result
     }
-}
-
-/// Returns the log's applied index if the cursor can deliver unread messages. Returns `None` if the cursor has no
-/// unread messages, is paused, or is at its limit of pending messages.
-fn unread_at(cursor: &Cursor, machine: &PartitionMachine, now_ms: i64) -> Option<u64> {
-    let has_unread = cursor.credit() > 0 && cursor.unread(extent_of(cursor, machine)).next().is_some();
-    (has_unread && cursor.pause_at(now_ms).is_none()).then_some(machine.applied().0)
 }

@@ -59,6 +59,11 @@ impl CursorFilters {
         let mut chunks = BTreeMap::new();
         let mut from = filtered;
         while let Some(first) = self.first_unread(which, from..end)? {
+            let candidate = self.news.next_candidate(which, &patterns, first);
+            if candidate > first {
+                from = candidate.min(end);
+                continue;
+            }
             let chunk = match known.get(&first).copied() {
                 Some(chunk) if self.count_unread(which, first..chunk.end)? == chunk.unread => chunk,
                 _ if budget.is_zero() => break,

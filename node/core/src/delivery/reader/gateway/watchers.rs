@@ -2,16 +2,16 @@
 //!
 //! Invariant: a reader is registered before its first pull and stays registered between pulls, so it misses no wake-up.
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::stream::{Delivered, NamedCursorView, ReaderRef};
-use model::subject::{ONE, REST};
+use model::subject::REST;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::delivery::patterns::PatternIndex;
 use crate::rpc::streams::{ReaderNote, ReadersNews};
 
 /// How long the gateway keeps an unused reader's position in case a new leader needs it. The leader commits positions
@@ -51,13 +51,11 @@ pub(super) struct SentProgress {
     noted_at: Instant,
 }
 
-type ByPattern = BTreeMap<String, BTreeSet<ReaderRef>>;
-
 /// The readers of one log that this gateway tracks, indexed by identity and by subject filter.
 #[derive(Default)]
 pub(super) struct Watchers {
     all: BTreeMap<ReaderRef, Arc<Watcher>>,
-    by_pattern: ByPattern,
+    by_pattern: PatternIndex<ReaderRef>,
     /// The readers whose progress must be reported to the leader.
     pub(super) unreported: BTreeSet<ReaderRef>,
 }
@@ -94,9 +92,7 @@ impl Watchers {
         if let Some(watcher) = self.all.get(&known.which) {
             return watcher.clone();
         }
-        for pattern in &known.patterns {
-            self.by_pattern.entry(pattern.clone()).or_default().insert(known.which.clone());
-        }
+        self.by_pattern.insert(&known.patterns, &known.which);
 
         let watcher = Arc::new(Watcher {
             known: known.clone(),
@@ -114,7 +110,7 @@ impl Watchers {
 
     /// Whether any reader filters by subject. If none does, the leader need not list the written subjects.
     pub(super) fn has_filters(&self) -> bool {
-        self.by_pattern.keys().any(|pattern| pattern != REST)
+        self.by_pattern.patterns().any(|pattern| pattern != REST)
     }
 
     /// Counts the clients that wait for a reader with this name, in any generation.
@@ -131,11 +127,7 @@ impl Watchers {
     /// not list the subjects.
     pub(super) fn wake(&self, news: &ReadersNews) {
         let Some(subjects) = &news.subjects else { return self.wake_all() };
-        let mut patterns = BTreeSet::new();
-        for subject in subjects {
-            find(&self.by_pattern, "", subject, &mut patterns);
-        }
-        let matching = patterns.into_iter().filter_map(|pattern| self.by_pattern.get(pattern)).flatten();
+        let matching = self.by_pattern.matching(subjects.iter().map(String::as_str)).into_iter();
         matching.chain(&news.ended).filter_map(|which| self.all.get(which)).for_each(|watcher| watcher.wake());
     }
 
@@ -166,50 +158,8 @@ impl Watchers {
                 return true;
             }
 
-            for pattern in &watcher.known.patterns {
-                if let Some(readers) = self.by_pattern.get_mut(pattern) {
-                    readers.remove(which);
-                }
-            }
+            self.by_pattern.remove(&watcher.known.patterns, which);
             false
         });
-        self.by_pattern.retain(|_, readers| !readers.is_empty());
-    }
-}
-
-/// Adds to `found` the patterns that start with `prefix` and whose remainder matches `words`, the rest of a subject.
-/// The sorted map serves as a trie: the search descends by one word only if some pattern has the longer prefix.
-fn find<'a>(all: &'a ByPattern, prefix: &str, words: &str, found: &mut BTreeSet<&'a str>) {
-    let pattern = |last: &str| all.get_key_value(&format!("{prefix}{last}")).map(|(pattern, _)| pattern.as_str());
-    let (word, rest) = words.split_once('.').map_or((words, None), |(word, rest)| (word, Some(rest)));
-    found.extend(pattern(REST));
-
-    for own in [ONE].into_iter().chain(Some(word).filter(|word| *word != ONE)) {
-        let Some(rest) = rest else {
-            found.extend(pattern(own));
-            continue;
-        };
-        let longer = format!("{prefix}{own}.");
-        let mut from_there = all.range::<str, _>((Bound::Included(longer.as_str()), Bound::Unbounded));
-        if from_there.next().is_some_and(|(next, _)| next.starts_with(&longer)) {
-            find(all, &longer, rest, found);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_subject_finds_exactly_the_patterns_that_match_it() {
-        let patterns = [">", "*", "a", "a.>", "a.*", "*.b", "a.b", "a.*.c", "*.*.>", "a-.b", "ab.c"];
-        let all: ByPattern = patterns.iter().map(|pattern| ((*pattern).to_owned(), BTreeSet::new())).collect();
-        for subject in ["a", "b", "a.b", "a.b.c", "b.b", "*", "a.*", "a.>", "ab.c"] {
-            let mut found = BTreeSet::new();
-            find(&all, "", subject, &mut found);
-            let matching = patterns.into_iter().filter(|pattern| model::subject::matches(pattern, subject));
-            assert_eq!(found, matching.collect::<BTreeSet<_>>(), "{subject}");
-        }
     }
 }

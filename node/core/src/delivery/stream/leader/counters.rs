@@ -7,17 +7,23 @@ use crate::delivery::proposals::Result;
 use crate::rpc::streams::{Outcome, RangeBound, ReadRange, StreamCounters};
 
 impl StreamLeader {
+    /// Returns the part of the usage that the state machine knows.
+    pub(crate) async fn totals(&self) -> Result<Usage> {
+        let read = |machine: &PartitionMachine| Usage {
+            last_ms: Some(machine.max_timestamp().0).filter(|ms| *ms >= 0),
+            has_transactions: machine.has_transactions(),
+            ..machine.stream().usage(machine.stable_extent())
+        };
+        self.log.confirmed(read).await
+    }
+
     pub(crate) async fn usage(&self) -> Result<Usage> {
-        let read =
-            |machine: &PartitionMachine| (machine.stream().usage(machine.stable_extent()), machine.max_timestamp().0);
-        let (usage, newest_ms) = self.log.confirmed(read).await?;
+        let usage = self.totals().await?;
         // A busy stream may be trimmed before its first record can be read, so a failed read only omits the time.
         let first_ms =
             self.log.context.node_logs().timestamp_at(&self.log.local, usage.view.start).await.unwrap_or_default();
         let keys = if usage.keys.is_some() { usage.keys } else { self.index.subject_total(usage.view).await };
-        let last_ms = Some(newest_ms).filter(|ms| *ms >= 0);
-        let has_transactions = self.log.machine(PartitionMachine::has_transactions)?;
-        Ok(Usage { keys, first_ms, last_ms, has_transactions, ..usage })
+        Ok(Usage { keys, first_ms, ..usage })
     }
 
     /// Sets the stream's last id and its counters (XSETID). Rejects an id below that of the newest record.

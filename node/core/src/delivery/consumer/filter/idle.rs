@@ -1,0 +1,125 @@
+//! Advances idle cursors together. A cursor is *idle* if its filter is known to match none of the records that it has
+//! yet to examine, so it can skip them without a search.
+//!
+//! Each skip rewrites its cursor's rows. If many cursors are idle, their skips are therefore deferred to a periodic
+//! *sweep*. Invariant: a skip is never deferred if retention waits for it.
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::cursor::ackset::Ranges;
+use model::partition::{Extent, PartitionMachine};
+use model::stream::{Change, Command, CursorRef, RetentionPolicy};
+use tokio::time::Instant;
+
+use super::CursorFilters;
+use crate::delivery::leases::millis;
+use crate::delivery::page::PAGE_MAX;
+use crate::delivery::proposals::Result;
+
+/// Up to this many skips are cheap enough for every maintenance round.
+const PROMPT_SKIPS_MAX: usize = 16;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum number of sweeps while a record travels from the end of a limited stream to its start.
+const SWEEPS_PER_TURNOVER: u32 = 4;
+
+/// When all idle cursors were last advanced, and where the log ended at that time.
+#[derive(Clone, Copy)]
+pub(super) struct Sweep {
+    at: Instant,
+    end: i64,
+}
+
+pub(crate) struct IdleCursors {
+    pub(crate) cursors: BTreeSet<CursorRef>,
+    /// The time until the skips that were deferred or have failed are due.
+    pub(crate) until_due: Option<Duration>,
+}
+
+struct IdleSkip {
+    which: CursorRef,
+    ranges: Ranges,
+    pins: bool,
+}
+
+impl CursorFilters {
+    /// Advances all idle cursors now, so that their numbers of unread messages omit the records of other subjects.
+    pub(crate) async fn sweep_idle(&self) -> Result<()> {
+        self.skip_idle(Duration::ZERO).await.map(drop)
+    }
+
+    /// Advances the idle cursors whose skips are due, and returns all idle cursors.
+    pub(crate) async fn maintain_idle(&self) -> Result<IdleCursors> {
+        let swept = *self.swept.lock().await;
+        let delay = self.log.machine(|machine| swept.map_or(Duration::ZERO, |last| until_sweep(last, machine)))?;
+        self.skip_idle(delay).await
+    }
+
+    /// Commits the skips of the idle cursors, except those that can wait for the sweep after `delay`.
+    async fn skip_idle(&self, delay: Duration) -> Result<IdleCursors> {
+        let mut swept = self.swept.lock().await;
+        Box::pin(self.news.catch_up()).await;
+        let unchanged = self.changes.write().await;
+        let (cursors, mut skips) = self.find_idle()?;
+        let mut idle = IdleCursors { cursors, until_due: None };
+        if skips.len() > PROMPT_SKIPS_MAX && !delay.is_zero() {
+            skips.retain(|skip| skip.pins);
+            idle.until_due = Some(delay);
+        } else {
+            let end = self.log.machine(PartitionMachine::last_stable_offset)?;
+            *swept = Some(Sweep { at: Instant::now(), end });
+        }
+
+        // Interest retention is cheapest if cursors skip in the order of their numbers.
+        skips.sort_unstable_by_key(|skip| skip.which);
+        let mut commits = Vec::new();
+        for IdleSkip { which, ranges, .. } in skips {
+            commits.push(self.log.proposals.queue(Command::Change(which, Change::Skip(ranges))));
+        }
+        drop(unchanged);
+
+        for commit in commits {
+            if commit.await.is_err() {
+                idle.until_due = Some(Duration::ZERO);
+            }
+        }
+        Ok(idle)
+    }
+
+    /// Returns the idle cursors, and the skips of those that are behind.
+    fn find_idle(&self) -> Result<(BTreeSet<CursorRef>, Vec<IdleSkip>)> {
+        let filtered = self.filtered.lock().clone();
+        self.log.machine(|machine| {
+            let mut idle = BTreeSet::new();
+            let mut skips = Vec::new();
+            for (which, cursor) in machine.stream().cursors() {
+                let Some(unmatched) = self.news.unmatched(which, cursor, machine) else { continue };
+                let start = filtered.get(&which).copied().unwrap_or(0).max(machine.log_start());
+                if cursor.unread(Extent { start, next: unmatched.start }).next().is_some() {
+                    continue;
+                }
+
+                idle.insert(which);
+                let ranges = Ranges::of(cursor.unread(Extent { start, next: unmatched.end }).take(PAGE_MAX));
+                if ranges != Ranges::default() {
+                    skips.push(IdleSkip { which, ranges, pins: cursor.rules().pins });
+                }
+            }
+            (idle, skips)
+        })
+    }
+}
+
+/// Returns the time until the next sweep. Cursors should pass a record before a limit of the stream deletes it.
+fn until_sweep(last: Sweep, machine: &PartitionMachine) -> Duration {
+    let limits = machine.stream().limits();
+    let usage = machine.stream().usage(machine.stable_extent());
+    let records = usage.view.next.abs_diff(last.end);
+    let bytes = records.saturating_mul(usage.bytes / usage.view.length.max(1));
+    let nears = |added: u64, max: Option<u64>| max.is_some_and(|max| added >= max / u64::from(SWEEPS_PER_TURNOVER));
+    if limits.retention == RetentionPolicy::Interest || nears(records, limits.messages) || nears(bytes, limits.bytes) {
+        return Duration::ZERO;
+    }
+
+    let by_age = limits.age_ms.map_or(Duration::MAX, |age_ms| millis(age_ms) / SWEEPS_PER_TURNOVER);
+    SWEEP_INTERVAL.min(by_age).saturating_sub(last.at.elapsed())
+}
