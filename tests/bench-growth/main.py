@@ -11,6 +11,7 @@ from functools import partial
 
 import archives
 import backups
+import idle
 import queues
 import streams
 import strings
@@ -31,6 +32,8 @@ class Case:
     # Earlier releases have no Redis or NATS port, and can run the other cases.
     doors: tuple[str, ...] = ()
     start: Callable[..., AbstractContextManager[Cluster]] = started
+    # A tenth of the larger size, unless it is given.
+    smaller_size: int | None = None
 
 
 CASES = {
@@ -49,6 +52,15 @@ CASES = {
     "bucket-keys": Case(subjects.bucket_keys, 100_000, doors=("nats",)),
     "watchers": Case(subjects.watchers, 10_000, doors=("nats",)),
     "look-ups": Case(subjects.look_ups, 1_000_000, doors=("nats",)),
+    "idle-pull": Case(idle.jetstream, 800, doors=("nats",), smaller_size=1),
+    "idle-push": Case(partial(idle.jetstream, pushes=True), 800, doors=("nats",), smaller_size=1),
+    "idle-interest": Case(partial(idle.jetstream, retention="interest"), 800, doors=("nats",), smaller_size=1),
+    "idle-work-queue": Case(partial(idle.jetstream, retention="workqueue"), 800, doors=("nats",), smaller_size=1),
+    "idle-watchers": Case(idle.watchers, 800, doors=("nats",), smaller_size=1),
+    "idle-redis": Case(idle.redis, 800, doors=("redis",), smaller_size=1),
+    "idle-amqp": Case(idle.amqp, 800, smaller_size=1),
+    "idle-shares": Case(idle.shares, 50, smaller_size=1),
+    "account-info": Case(idle.account_info, 10_000, doors=("nats",)),
     "one-group": Case(topics.one_group, 100_000),
     "members": Case(topics.members, 2_000),
     "delete-records": Case(topics.delete_records, 10_000),
@@ -74,7 +86,7 @@ def passes(name: str, options: argparse.Namespace) -> bool:
     case = CASES[name]
     size = max(1, round(case.larger_size * options.scale / 10))
     try:
-        small, large = measure(case, size, options), measure(case, 10 * size, options)
+        small, large = measure(case, case.smaller_size or size, options), measure(case, 10 * size, options)
         for _ in range(ATTEMPTS - 1):
             if not growing(small, large):
                 break
@@ -104,6 +116,7 @@ def main() -> int:
     chosen = [name for name in CASES if name.startswith(tuple(options.cases or CASES))]
     print(f"CPU milliseconds for one operation, unless it names a unit. Growth above {GROWTH_MAX} fails;")
     print(f"of memory or a point, above {backups.MEMORY_GROWTH_MAX}; of a look-up or a watched put, above {subjects.LOOK_UP_GROWTH_MAX}.")
+    print(f"In the idle cases, 1x is one idle consumer. They and account-info fail above {idle.GROWTH_MAX}.")
     print(ROW.format("case", "operation", "size 10x", "at 1x", "at 10x", "growth", "wall 10x", ""), flush=True)
     failed = [name for name in chosen if not passes(name, options)]
     print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")
