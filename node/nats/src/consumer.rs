@@ -16,7 +16,9 @@ const ECHOED: [&str; 5] = ["description", "mem_storage", "metadata", "num_replic
 const SECOND: i64 = 1_000 * json::NANOS_PER_MS;
 /// The pending messages of a consumer that sets no limit; more would fill its cursor.
 const PENDING_MAX: u64 = 100_000;
-const CONFIG_BYTES_MAX: usize = 4 << 10;
+const CONFIG_BYTES_MAX: usize = 64 << 10;
+/// The checks for overlapping filters compare every pair.
+const FILTERS_MAX: usize = 1_024;
 
 /// What a cursor's note holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -299,6 +301,9 @@ impl Config {
     /// Refuses a filter, a time or a limit that can have no effect.
     pub fn check_effect(&self) -> Result<()> {
         let filters = &self.filter_subjects;
+        if filters.len() > FILTERS_MAX {
+            return Err(Failure::consumer_config(format!("a consumer can have at most {FILTERS_MAX} filter subjects")));
+        }
         if filters.iter().any(|one| filters.iter().filter(|other| subject::matches(other, one)).count() > 1) {
             return Err(Failure::new(400, 10138, "consumer subject filters cannot overlap"));
         }
@@ -376,6 +381,19 @@ mod tests {
             let config: Config = serde_json::from_value(config).unwrap();
             assert_eq!(config.check_effect().err().map(|failure| failure.err_code), code);
         }
+    }
+
+    #[test]
+    fn a_consumer_can_have_hundreds_of_long_filters() {
+        let config = |count: usize, width: usize| {
+            let filter_subjects = (0..count).map(|number| format!("orders.{number:0width$}.>")).collect();
+            Config { filter_subjects, ..Config::default() }
+        };
+        assert!(config(200, 100).check_effect().is_ok());
+        assert!(Consumer::default().with(config(200, 100)).leases().is_ok());
+
+        assert!(config(FILTERS_MAX + 1, 4).check_effect().is_err());
+        assert!(Consumer::default().with(config(200, 400)).leases().is_err());
     }
 
     #[test]

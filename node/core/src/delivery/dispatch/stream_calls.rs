@@ -14,6 +14,9 @@ use crate::delivery::proposals::Result;
 use crate::delivery::served_log::{POLL_TIMEOUT, ServedLog, extent_of};
 use crate::rpc::streams::{Call, CallError, CursorCall, CursorStart, Outcome};
 
+/// This many cursors fit into the head of a response, even with the largest configurations.
+const HEAD_CURSORS_MAX: usize = 64;
+
 pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result<(Outcome, Vec<Bytes>)> {
     let LogComponents { log, index, stream, consumers, readers, .. } = components;
     check_serves(log, &call).await?;
@@ -97,7 +100,7 @@ async fn serve_consumer(components: &LogComponents, name: &str, call: CursorCall
     components.consumers.serve_cursor(name, call).await
 }
 
-/// Lists the log's named cursors in the `Outcome`, and its readers in the accompanying byte buffers.
+/// Lists the log's first named cursors in the `Outcome`, and the rest and its readers in the byte buffers.
 async fn list_cursors(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>)> {
     // Ignore errors: without the skips, the numbers of unread messages are upper bounds.
     let _or_bounds = Box::pin(components.consumers.filters().sweep_idle()).await;
@@ -105,7 +108,14 @@ async fn list_cursors(components: &LogComponents) -> Result<(Outcome, Vec<Bytes>
         let stream = machine.stream();
         stream.cursors().map(|(_, cursor)| cursor.view(stream, extent_of(cursor, machine))).collect()
     });
-    Ok((Outcome::Cursors(Report(views.await?)), Box::pin(components.readers.reader_views()).await?))
+    let mut views: Vec<_> = views.await?;
+
+    let mut parts = Box::pin(components.readers.reader_views()).await?;
+    for rest in views.chunks(HEAD_CURSORS_MAX).skip(1) {
+        parts.push(Bytes::from(serde_json::to_vec(rest).map_err(|_| CallError::Retry)?));
+    }
+    views.truncate(HEAD_CURSORS_MAX);
+    Ok((Outcome::Cursors(Report(views)), parts))
 }
 
 /// Creates a named cursor, as for XGROUP CREATE. The limit `cursors_max` counts the cursors of all replicas on this
