@@ -17,6 +17,7 @@ import streams
 import strings
 import subjects
 import topics
+import transactions
 from cluster import GROWTH_MAX, Cluster, Cost, started
 
 # A busy host can double a cost, so the larger size is measured up to so often before its case fails.
@@ -64,6 +65,7 @@ CASES = {
     "one-group": Case(topics.one_group, 100_000),
     "members": Case(topics.members, 2_000),
     "delete-records": Case(topics.delete_records, 10_000),
+    "transaction-ids": Case(transactions.short_lived_ids, 1_000_000),
     "three-nodes": Case(partial(queues.definitions, 10), 50_000, nodes=3),
     "backup": Case(backups.backup, 2_000),
     "archive": Case(archives.points, archives.GIBIBYTE_MEGABYTES, start=archives.started_with_place),

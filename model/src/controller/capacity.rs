@@ -1,7 +1,7 @@
 //! Measures the metadata against its limits.
 
 use super::Image;
-use super::quotas::{QuotaEntity, QuotaKey};
+use super::quotas::QuotaKey;
 use super::topology::Vhost;
 use crate::capacity::{self, Fill};
 use crate::level::Level;
@@ -34,9 +34,8 @@ pub fn of_vhost(image: &Image, name: &str, vhost: &Vhost) -> Vec<Fill> {
         capacity::POLICIES.fill(vhost.policies.len(), policies_max),
     ];
 
-    let entity = QuotaEntity { vhost: Some(name.to_owned()), ..QuotaEntity::default() };
-    if let Some(thousandths) = image.quotas().get(&entity, QuotaKey::MaxQueues) {
-        fills.push(capacity::QUEUES.fill(vhost.queues.len(), (thousandths / 1_000) as usize));
+    if let Some(max) = image.quotas().vhost_limit(name, QuotaKey::MaxQueues) {
+        fills.push(Fill { limit: &capacity::QUEUES, used: vhost.queues.len() as u64, max });
     }
     fills
 }

@@ -1,4 +1,4 @@
-//! Transactions in a partition that is at a limit: a full disk, and many or long aborted transactions.
+//! Transactions at a limit: a full disk, a full shard, and many or long aborted transactions.
 use model::machine::TransactionRefusal;
 use model::record::BatchKind::{Data, Marker};
 use model::transaction::End;
@@ -80,5 +80,31 @@ async fn the_look_for_the_next_record_passes_only_a_short_aborted_tail() {
     write_and_abort(&rooms, 1, &vec![0; 4 << 20]).await.unwrap();
     assert!(rooms.log.timestamp_at(&local, 0).await.unwrap().is_some());
     drop(local);
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "test-long: slow"]
+async fn a_full_shard_evicts_ids_and_spares_an_idle_producer_of_another_application() {
+    let node = serving(SimDisk::new(1)).await;
+    let mut client = Client::new(&node, true).await;
+    let rooms = node.rooms().clone();
+
+    let image = rooms.image();
+    let ids = (0..u32::MAX).map(|number| format!("sink-{number}"));
+    let ids: Vec<String> = ids.filter(|id| image.shard_of(id) == image.shard_of(ID)).take(54_000).collect();
+    for batch in ids.chunks(500) {
+        let inits = batch.iter().map(|id| {
+            let id = Permit::node(TransactionalId(id.as_str()));
+            rooms.groups.init_producer(InitProducer { id, timeout_ms: 1_000, current: None, connection: 2 })
+        });
+        futures::future::try_join_all(inits).await.unwrap();
+    }
+
+    assert!(rooms.groups.transaction(&ids[0]).await.unwrap().is_none());
+    let near = rooms.monitor.near_limits_here();
+    assert!(near.iter().any(|usage| usage.message.contains("has evicted 5000 finished ids")), "{near:?}");
+    client.send(ID, 0, 0).await.unwrap();
+    client.end(Outcome::Commit).await.unwrap();
     node.stop().await;
 }
