@@ -2,6 +2,8 @@
 //! revoked. Its progress is in the named cursors of the topics that it reads, which carry the group's creation index.
 //! Invariants: a share group has no offsets, never expires, and never takes or yields the id of another kind of group.
 
+mod assignment;
+
 use serde::{Deserialize, Serialize};
 
 use super::consumer::JOINS;
@@ -14,7 +16,7 @@ use crate::named::Named;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareGroup {
-    /// Its epoch, members and assignment.
+    /// Its epoch and members. Members are told [`Self::assignment_of`], not the assignment that is stored here.
     pub membership: Consumer,
     pub(super) state: Named<ShareState>,
 }

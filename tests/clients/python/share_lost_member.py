@@ -1,5 +1,5 @@
 """A member of a share group dies with its coordinator, so no node learns that it has left. The other member must get
-its partition once the session has ended. The program prints `kill ID`, and waits for a line from its caller."""
+the records of both partitions. The program prints `kill ID`, and waits for a line from its caller."""
 
 import subprocess
 import sys
@@ -14,7 +14,7 @@ from share_workers import prepare
 
 PARTITIONS = 2
 SESSION = {"share.session.timeout.ms": "3000", "share.heartbeat.interval.ms": "300"}
-# So many records take longer than a heartbeat, after which the first member has given up a partition.
+# So many records take longer than a heartbeat, after which the first member shares its partitions.
 SHARE_MIN = 15
 # Well below the default session.
 PATIENCE_S = 30

@@ -224,3 +224,17 @@ fn a_group_after_a_restore_is_newer_than_one_that_the_backup_of_the_shard_lacks(
     let made = Shard::default().change_at(At { leader_ts: 60_000, ..NOW }, "g", ShareChange::Create);
     assert!(made.unwrap().index > lacked);
 }
+
+#[test]
+fn a_heartbeat_and_a_description_derive_the_same_assignment() {
+    let mut shard = Shard::default();
+    for member in ["a", "b", "c", "d"] {
+        shard.beat(member, JOINS).unwrap();
+    }
+    let group = shard.group().unwrap();
+    assert_eq!(Vec::from_iter(group.assignment().values().map(BTreeSet::len)), [2, 1, 2, 1]);
+    for (member, partitions) in group.assignment() {
+        assert_eq!(group.assignment_of(&member), Some(partitions));
+    }
+    assert_eq!(group.assignment_of("e"), None);
+}

@@ -375,9 +375,12 @@ fn members(group: &Group, rows: &[Row]) -> Vec<GroupMember> {
         Kind::Consumer(consumer) => {
             consumer.members.iter().map(|(id, of)| member((id, &of.instance, &of.client_id, &of.client_host))).collect()
         }
-        Kind::Share(share) => Vec::from_iter(share.membership.members.iter().map(|(id, of)| GroupMember {
-            partitions: of.assigned.len(),
-            ..member((id, &of.instance, &of.client_id, &of.client_host))
-        })),
+        Kind::Share(share) => {
+            let assigned = share.membership.members.iter().zip(share.assignment().into_values());
+            Vec::from_iter(assigned.map(|((id, of), assigned)| GroupMember {
+                partitions: assigned.len(),
+                ..member((id, &of.instance, &of.client_id, &of.client_host))
+            }))
+        }
     }
 }

@@ -82,8 +82,12 @@ impl Groups {
             migration: Migration::default(),
         };
         let beating = GroupHeartbeat { beat, names, pattern: None, assignor: None };
-        let (_, beaten) = handle.request(|reply_to| GroupRequest::ShareBeat(beating, reply_to)).await?;
-        Ok(beaten)
+        let group = beating.beat.who.group.clone();
+        let (member, beaten) = handle.request(|reply_to| GroupRequest::ShareBeat(beating, reply_to)).await?;
+
+        // The group may have changed since the heartbeat. A newer assignment does no harm, because nothing is revoked.
+        let derived = local.raft().coordinator(|machine| machine.group(&group)?.share()?.assignment_of(&member));
+        Ok(Beaten { epoch: beaten.epoch, assigned: beaten.assigned.and(derived.flatten()) })
     }
 
     /// Reads a share group that this node coordinates, as of everything that was committed before.

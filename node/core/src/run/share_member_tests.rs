@@ -9,7 +9,7 @@ use model::coordinator::{Beaten, Code, Who};
 use storage::engine::sim::SimDisk;
 use tokio::time::{sleep, timeout};
 
-use super::tests::{WAIT_TIMEOUT, start_on, use_until_it_serves};
+use super::tests::{WAIT_TIMEOUT, serving, start_on, use_until_it_serves};
 use crate::access::{Caller, GroupName, Permit};
 use crate::groups::{CoordinatorError, ShareGroupError, ShareHeartbeat};
 use crate::rooms::Rooms;
@@ -47,11 +47,11 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     rooms.cluster.control(Permit::node(create)).await.unwrap();
 
     sleep(Duration::from_secs(15)).await;
-    let half = heartbeat(rooms, "busy", joined.epoch).await.unwrap();
-    assert_eq!(half.assigned.map(|topic_partitions| topic_partitions.len()), Some(2));
+    let shared = heartbeat(rooms, "busy", joined.epoch).await.unwrap();
+    assert_eq!(shared.assigned.map(|topic_partitions| topic_partitions.len()), Some(4), "both read each partition");
     sleep(Duration::from_secs(15)).await;
     assert_eq!(members(rooms).await, ["busy"]);
-    let all = heartbeat(rooms, "busy", half.epoch).await.unwrap();
+    let all = heartbeat(rooms, "busy", shared.epoch).await.unwrap();
     assert_eq!(all.assigned.map(|topic_partitions| topic_partitions.len()), Some(4));
 
     let record = ShareChange::RecordTopic(ReadTopic { id: TOPIC, partitions: 4 });
@@ -59,4 +59,20 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     assert_eq!(rooms.groups.share_group(GROUP).await, Ok(Some(recorded)));
     let refusal = ShareGroupError::Coordinator(CoordinatorError::Refused(Code::NonEmptyGroup));
     assert_eq!(rooms.groups.change_share_group(GROUP, ShareChange::ForgetTopic(TOPIC)).await, Err(refusal));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_coordinator_expires_a_member_that_it_never_heard_from() {
+    let disk = SimDisk::new(1);
+    let node = serving(disk.clone()).await;
+    node.rooms().groups.coordinator(GROUP).await.unwrap();
+    heartbeat(node.rooms(), "lost", 0).await.unwrap();
+    node.stop().await;
+
+    let node = serving(disk).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(members(node.rooms()).await, ["lost"]);
+    sleep(Duration::from_secs(50)).await;
+    assert!(members(node.rooms()).await.is_empty());
+    node.stop().await;
 }

@@ -1,6 +1,8 @@
 //! ShareGroupDescribe (77): the members of share groups, and their assignments (KIP-932).
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
-use model::assign::Assignor;
+use model::assign::{Assignor, TopicPartition};
 use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::ConsumerMember;
@@ -47,24 +49,25 @@ async fn read(call: &Call, group_id: &Str) -> Result<DescribedGroup, KafkaError>
 
 fn shown(image: &Image, group: &ShareGroup) -> DescribedGroup {
     let membership = &group.membership;
+    let assignment = group.assignment();
     DescribedGroup {
         group_state: Str::from_static(if membership.members.is_empty() { "Empty" } else { "Stable" }),
         group_epoch: membership.epoch,
         assignment_epoch: membership.epoch,
         assignor_name: Str::from_static(Assignor::Simple.name()),
-        members: membership.members.iter().map(|(id, of)| member(image, id, of)).collect(),
+        members: membership.members.iter().map(|(id, of)| member(image, id, of, &assignment[id])).collect(),
         ..Default::default()
     }
 }
 
-fn member(image: &Image, id: &str, member: &ConsumerMember) -> Member {
+fn member(image: &Image, id: &str, member: &ConsumerMember, assigned: &BTreeSet<TopicPartition>) -> Member {
     let topic = |(id, partitions)| TopicPartitions {
         topic_id: uuid(id),
         topic_name: topic_name(image, id),
         partitions,
         ..Default::default()
     };
-    let topic_partitions = by_topic(&member.assigned).map(topic).collect();
+    let topic_partitions = by_topic(assigned).map(topic).collect();
     Member {
         member_id: id.to_owned().into(),
         member_epoch: member.epoch,
