@@ -5,7 +5,9 @@ use super::Kind::{Boolean, Int, List, String};
 use super::Rule::{Any, OneOf, Range};
 use super::Support::{Honoured, Kept};
 use super::hints::{ASSIGNS_AT_ONCE, NO_SUCH_GROUPS};
-use super::share::{DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, PINS};
+use super::share::{
+    DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, PINS, RETRY_BACKOFF, RETRY_BACKOFF_MAX,
+};
 use super::{Key, MAX_I32, key};
 
 const STREAMS: &str = "A config of Kafka Streams groups.";
@@ -34,6 +36,10 @@ pub const GROUP_KEYS: &[Key] = &[
          are delivered one at a time and in order."),
     key(PINS, Boolean, "false", Any, Honoured,
         "Whether retention keeps the records that a share group has not finished processing."),
+    key(RETRY_BACKOFF_MAX, Int, "3600000", Range(1, MAX_I32), Honoured,
+        "Maximum delay before a share group redelivers a released record, in milliseconds."),
+    key(RETRY_BACKOFF, Int, "0", Range(0, MAX_I32), Honoured,
+        "Delay before a share group redelivers a released record, in milliseconds. It doubles with each delivery."),
     key("share.assignment.interval.ms", Int, "1000", Range(0, MAX_I32), Kept(ASSIGNS_AT_ONCE),
         "Minimum interval between partition assignments, in milliseconds."),
     key(OFFSET_RESET, String, "latest", Any, Honoured, "Where a share group begins to read a topic: earliest, latest, or for example by_duration:PT1H."),

@@ -13,6 +13,8 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_VALUES: &str = "errors.deadletterqueue.copy.record.enable";
 pub const ORDERED_BY: &str = "flotilla.ordered.by";
 pub const PINS: &str = "flotilla.pins";
+pub const RETRY_BACKOFF: &str = "flotilla.retry.backoff.ms";
+pub const RETRY_BACKOFF_MAX: &str = "flotilla.retry.backoff.max.ms";
 /// A topic's key.
 pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 /// A broker's key.
@@ -20,6 +22,8 @@ pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// The keys of groups and topics that need storage level 5.
 pub const FROM_LEVEL5: [&str; 5] = [DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, ORDERED_BY, PINS, TAKES_DEAD_LETTERS];
+/// The keys of groups that need storage level 6.
+pub const FROM_LEVEL6: [&str; 2] = [RETRY_BACKOFF, RETRY_BACKOFF_MAX];
 
 /// The broker keys, in order of name.
 #[rustfmt::skip]

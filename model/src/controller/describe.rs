@@ -80,8 +80,11 @@ impl Image {
 
     /// Leaves out the keys that the storage level refuses, since tools write back what is described.
     fn settable(&self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
-        let has_all = self.settings.has(Level::V5);
-        keys.iter().filter(move |key| has_all || !config::share::FROM_LEVEL5.contains(&key.name))
+        let has_level5 = self.settings.has(Level::V5);
+        let has_level6 = self.settings.has(Level::V6);
+        keys.iter()
+            .filter(move |key| has_level5 || !config::share::FROM_LEVEL5.contains(&key.name))
+            .filter(move |key| has_level6 || !config::share::FROM_LEVEL6.contains(&key.name))
     }
 
     /// A key that the resource may set to its `own` value, and else inherits.

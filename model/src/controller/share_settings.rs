@@ -3,12 +3,12 @@
 
 use crate::config::share::{
     DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, OffsetReset, PINS,
-    TAKES_DEAD_LETTERS,
+    RETRY_BACKOFF, RETRY_BACKOFF_MAX, TAKES_DEAD_LETTERS,
 };
 use crate::controller::Image;
 use crate::controller::features::SHARE_VERSION;
 use crate::ids::NodeId;
-use crate::stream::OrderedBy;
+use crate::stream::{OrderedBy, RetryBackoff};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareSettings {
@@ -24,12 +24,17 @@ pub struct ShareSettings {
     pub letters_have_value: bool,
     pub ordered_by: Option<OrderedBy>,
     pub pins: bool,
+    pub backoff: Option<RetryBackoff>,
 }
 
 impl Image {
     pub fn share_settings(&self, group: &str) -> ShareSettings {
         let value = |name: &str| self.group_value(group, name, None);
         let has_letters = self.feature(SHARE_VERSION) >= 2 && !value(DEAD_LETTER_TOPIC).is_empty();
+        let backoff = RetryBackoff {
+            first_ms: value(RETRY_BACKOFF).parse().unwrap_or(0),
+            max_ms: value(RETRY_BACKOFF_MAX).parse().unwrap_or(0),
+        };
         ShareSettings {
             // Any text is taken below storage level 5. Reading too much loses nothing.
             reset: value(OFFSET_RESET).parse().unwrap_or(OffsetReset::Earliest),
@@ -42,6 +47,7 @@ impl Image {
             letters_have_value: value(DEAD_LETTER_VALUES) == "true",
             ordered_by: value(ORDERED_BY).parse().ok(),
             pins: value(PINS) == "true",
+            backoff: (backoff.first_ms > 0).then_some(backoff),
         }
     }
 

@@ -8,7 +8,7 @@ use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
     Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, Outline, Replacement, RetentionPolicy,
-    Rules, ShareRules, StreamLimits, Terms, Unsent, When,
+    RetryBackoff, Rules, ShareRules, StreamLimits, Terms, Unsent, When,
 };
 
 impl Batch {
@@ -80,7 +80,12 @@ impl Rules {
         };
         let of_share = match share.as_deref() {
             None => V4,
-            Some(ShareRules { group_index: _, reads_uncommitted: _, can_renew: _, letters_have_value: _ }) => V5,
+            Some(ShareRules { group_index: _, reads_uncommitted: _, can_renew: _, letters_have_value: _, backoff }) => {
+                match backoff {
+                    None => V5,
+                    Some(RetryBackoff { first_ms: _, max_ms: _ }) => V6,
+                }
+            }
         };
         leases.as_deref().map_or(V4, Leases::level).max(of_order).max(of_share)
     }

@@ -215,7 +215,7 @@ pub struct Acknowledge {
     pub ranges: Vec<Acknowledgement>,
 }
 
-/// A verdict on the offsets `first..=last`. A release has no delay, and a gap is accepted.
+/// A verdict on the offsets `first..=last`. Only the cursor's rules delay a release, and a gap is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledgement {
     pub first: i64,

@@ -1,5 +1,6 @@
 //! The cursor of a share group: a cursor with leases, in which only a message's holder may settle it (KIP-932).
-//! A consumer holds a message until its lease ends. A released message stays pending without a consumer, and is due.
+//! A consumer holds a message until its lease ends. A released message stays pending without a consumer, and is due
+//! at once or after the group's backoff.
 //! Invariants: each consumer owns a message, so random names leave no trace; only a death costs a row per message.
 
 use super::cursor::Around;
@@ -166,6 +167,7 @@ impl Cursor {
         around: Around<'_>,
     ) -> Result<(), StreamRefusal> {
         self.release(released, true);
+        self.back_off(released, around.at.leader_ts);
         let spent = released.iter().filter(|range| self.rules().is_spent(range.deliveries));
         let spent: Vec<Position> = spent.flat_map(|range| self.messages_of(*range)).collect();
 
@@ -176,6 +178,17 @@ impl Cursor {
         }
         self.kill(rejected, &[], around)?;
         self.kill(&[], &spent, around)
+    }
+
+    /// Delays the next delivery of released messages. A message whose lease has already ended stays due.
+    fn back_off(&mut self, released: &[LeasedRange], now_ms: i64) {
+        let Some(backoff) = self.share().and_then(|share| share.backoff) else { return };
+        for range in released {
+            if now_ms < range.due_ms && !self.rules().is_spent(range.deliveries) {
+                let due_ms = now_ms.saturating_add(backoff.delay_ms(range.deliveries));
+                self.owners.change_range(range.from, range.to, |_, lease| lease.due_ms = due_ms);
+            }
+        }
     }
 
     /// Takes messages from their consumers, makes them due by every clock, and returns their number.

@@ -53,6 +53,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-delete-policies", upgraded::delete_policies),
     ("5/log-pauses", cursors::pauses),
     ("5/log-share-groups", cursors::share_groups),
+    ("6/log-share-backoff", cursors::share_backoff),
     ("5/log-delete-markers", deadlines::delete_markers),
     ("5/log-full-duplicate-window", appends::full_duplicate_window),
     ("5/log-expected-offset", appends::expected_offset),

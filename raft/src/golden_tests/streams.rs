@@ -58,7 +58,13 @@ fn with_leases() -> Rules {
 }
 
 fn shared() -> Rules {
-    let share = ShareRules { group_index: 70_000, reads_uncommitted: true, can_renew: true, letters_have_value: true };
+    let share = ShareRules {
+        group_index: 70_000,
+        reads_uncommitted: true,
+        can_renew: true,
+        letters_have_value: true,
+        backoff: None,
+    };
     Rules { share: Some(Box::new(share)), ..with_leases() }
 }
 

@@ -34,6 +34,9 @@ impl Image {
         if share::FROM_LEVEL5.contains(&name) && resource.key(name).is_some() {
             self.require_for_config(Level::V5, &format!("The {} config {name}", resource.kind()))?;
         }
+        if share::FROM_LEVEL6.contains(&name) && resource.key(name).is_some() {
+            self.require_for_config(Level::V6, &format!("The {} config {name}", resource.kind()))?;
+        }
         if !resource.is_broker() {
             return resource
                 .key(name)

@@ -172,11 +172,27 @@ fn share_groups_get_their_keys_and_their_feature_at_level_5() {
         letters_have_value: true,
         ordered_by: Some(crate::stream::OrderedBy::Key),
         pins: true,
+        backoff: None,
     };
     assert_eq!(image.share_settings("g"), expected);
     assert_eq!(["g", "other"].map(|group| image.share_session_ms(group, NodeId(1))), [10_000, 45_000]);
     assert_eq!(image.share_settings("other").reset, OffsetReset::Latest);
     assert_eq!(["dlq.t", "dlq.u", "dlq.v"].map(|name| image.takes_share_letters(name)), [true, false, false]);
+}
+
+#[test]
+fn the_backoff_of_a_share_group_needs_level_6() {
+    use crate::config::share::RETRY_BACKOFF;
+    let mut machine = begun(cluster(1));
+    for (level, refusal) in [(5, Some(Code::InvalidConfig)), (6, None)] {
+        let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level, may_lower: false };
+        apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+        assert_eq!(change(&mut machine, &group("g"), RETRY_BACKOFF, Some("1000")), refusal);
+        let described = machine.image().describe_named(&group("g"), None);
+        assert_eq!(described.iter().any(|key| key.name == RETRY_BACKOFF), level == 6);
+    }
+    let backoff = machine.image().share_settings("g").backoff.unwrap();
+    assert_eq!([1, 2, 3, u64::MAX].map(|deliveries| backoff.delay_ms(deliveries)), [1_000, 2_000, 4_000, 3_600_000]);
 }
 
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {

@@ -1,4 +1,5 @@
 //! Share groups through the entries of their room, on one real node in paused time.
+mod backoff_tests;
 mod deletion_tests;
 mod letter_tests;
 mod record_tests;

@@ -32,6 +32,7 @@ fn rules_of(image: &Image, group: &str, group_index: u64) -> Rules {
         reads_uncommitted: settings.reads_uncommitted,
         can_renew: settings.can_renew,
         letters_have_value: settings.letters_have_value,
+        backoff: settings.backoff,
     };
     Rules {
         delivery_limit: Some(settings.delivery_limit),

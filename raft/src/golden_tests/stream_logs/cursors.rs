@@ -329,6 +329,22 @@ pub(super) fn lease_ranges(log: &mut Log<'_>) {
     log.change_ranged(cursor, [settle(&[11], 1, LeaseVerdict::Accept)]);
 }
 
+/// A release and a dismissal delay a record, but a recall and the last failure do not.
+pub(super) fn share_backoff(log: &mut Log<'_>) {
+    let backoff = Some(model::stream::RetryBackoff { first_ms: 20, max_ms: 30 });
+    let share = Some(Box::new(ShareRules { backoff, ..ShareRules::default() }));
+    log.commands([Command::Upgrade]);
+    let cursor = log.open("group", Rules { share, ..leased(3, short_leases()) });
+    log.produce(3);
+    for elapsed_ms in [0, 19, 1, 29, 1] {
+        log.now_ms += elapsed_ms;
+        log.change_ranged(cursor, [Change::Take(log.plan("ann", &[0, 1]))]);
+        log.change_ranged(cursor, [Change::Take(log.plan("bob", &[2]))]);
+        let release = acknowledge("ann", 0, 0, LeaseVerdict::Release { delay_ms: 0 });
+        log.change(cursor, [release, Change::Dismiss("ann".to_owned()), Change::Recall]);
+    }
+}
+
 /// A share group ends deliveries in every way, beside the consumer of a work queue.
 pub(super) fn share_groups(log: &mut Log<'_>) {
     use LeaseVerdict::{Accept, Reject, Renew};

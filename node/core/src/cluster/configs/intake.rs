@@ -2,7 +2,7 @@
 //! right key for a misplaced one. The controller checks the values; these rules may change without a storage level.
 //! Invariant: no secret gets past this file, so none is in a log, a snapshot or an answer. Nothing in a node would use
 //! one.
-use model::config::share::FROM_LEVEL5;
+use model::config::share::{FROM_LEVEL5, FROM_LEVEL6};
 use model::config::{self, GROUP_KEYS, Key, Kind, TOPIC_KEYS};
 use model::controller::{Code, ConfigOp, ConfigResource, Error, OpKind};
 use model::level::Level;
@@ -31,6 +31,7 @@ enum IntakeError {
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigIntake {
     has_level3: bool,
+    has_level6: bool,
     /// Below storage level 5, a program may do with that level's keys what it may do with unknown names.
     is_lenient: bool,
     request_bytes_max: usize,
@@ -41,6 +42,7 @@ impl Cluster {
     pub async fn config_intake(&self) -> ConfigIntake {
         ConfigIntake {
             has_level3: self.has_level3().await,
+            has_level6: self.require(Level::V6).await.is_ok(),
             is_lenient: self.require(Level::V5).await.is_err(),
             request_bytes_max: self.config.limits.request_bytes_max,
         }
@@ -85,7 +87,8 @@ impl ConfigIntake {
             return false;
         }
         if let Some(key) = resource.key(config::kept_name(&op.key)) {
-            return self.is_lenient && FROM_LEVEL5.contains(&key.name);
+            return (self.is_lenient && FROM_LEVEL5.contains(&key.name))
+                || (!self.has_level6 && FROM_LEVEL6.contains(&key.name));
         }
         let may_be_stored = resource.is_broker() && self.has_level3 && refusal(resource, &op.key, "").is_none();
         !may_be_stored
@@ -163,14 +166,14 @@ mod tests {
     #[test]
     fn a_codec_is_stored_as_set_from_level_3_on() {
         for (has_level3, set, stored) in [(false, "lz4", "producer"), (false, "zip", "zip"), (true, "lz4", "lz4")] {
-            let intake = ConfigIntake { has_level3, is_lenient: true, request_bytes_max: 1_000 };
+            let intake = ConfigIntake { has_level3, has_level6: false, is_lenient: true, request_bytes_max: 1_000 };
             assert_eq!(intake.entry(&ConfigResource::Cluster, "compression.type", set).unwrap().1, stored);
         }
     }
 
     #[test]
     fn below_level_5_a_program_may_treat_its_keys_as_unknown_names() {
-        let lenient = ConfigIntake { has_level3: true, is_lenient: true, request_bytes_max: 1_000 };
+        let lenient = ConfigIntake { has_level3: true, has_level6: false, is_lenient: true, request_bytes_max: 1_000 };
         let (cluster, group) = (ConfigResource::Cluster, ConfigResource::Group("g".to_owned()));
         let delete = |key: &str| ConfigOp { key: key.to_owned(), kind: OpKind::Delete, value: None };
 
