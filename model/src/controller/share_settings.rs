@@ -5,8 +5,9 @@ use crate::config::share::{
     DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, OffsetReset, PINS,
     RETRY_BACKOFF, RETRY_BACKOFF_MAX, TAKES_DEAD_LETTERS,
 };
-use crate::controller::Image;
 use crate::controller::features::SHARE_VERSION;
+use crate::controller::image::Settings;
+use crate::controller::{ConfigResource, Image};
 use crate::ids::NodeId;
 use crate::stream::{OrderedBy, RetryBackoff};
 
@@ -63,5 +64,17 @@ impl Image {
     pub fn takes_share_letters(&self, name: &str) -> bool {
         name.starts_with(self.broker_value(DEAD_LETTER_PREFIX, None))
             && self.topic(name).is_some_and(|topic| self.topic_value(topic, TAKES_DEAD_LETTERS, None) == "true")
+    }
+}
+
+impl Settings {
+    /// The groups with `flotilla.pins=true`, which need not exist.
+    pub fn pinning_groups(&self) -> impl Iterator<Item = &str> {
+        self.named.iter().filter_map(|(resource, configs)| match resource {
+            ConfigResource::Group(group) if configs.get(PINS).is_some_and(|pins| pins == "true") => {
+                Some(group.as_str())
+            }
+            _ => None,
+        })
     }
 }

@@ -11,6 +11,7 @@ mod liveness;
 pub mod partition;
 mod pause;
 pub mod shard;
+mod share_pins;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
 pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};
+pub(crate) use share_pins::SharePins;
 pub use verdict::{NodeFault, ProgressReport, Verdict, Verdicts};
 
 /// A reader of [`Router::changes`] that falls further behind gets a lag error.
@@ -58,6 +60,7 @@ pub struct Router {
     changes: broadcast::Sender<GroupId>,
     leads: leads::Cache,
     verdicts: Verdicts,
+    share_pins: SharePins,
 }
 
 impl Router {
@@ -77,6 +80,7 @@ impl Router {
             changes: broadcast::Sender::new(CHANGES_KEPT),
             leads: leads::Cache::default(),
             verdicts: Verdicts::new(node),
+            share_pins: SharePins::default(),
         }
     }
 
@@ -86,6 +90,10 @@ impl Router {
 
     pub fn verdicts(&self) -> &Verdicts {
         &self.verdicts
+    }
+
+    pub(crate) fn share_pins(&self) -> &SharePins {
+        &self.share_pins
     }
 
     /// Time since this node started.

@@ -20,7 +20,7 @@
 //! Before a new leader proposes anything else, it *recalls* the records that earlier consumers hold: it releases them
 //! without counting a delivery. `sweep` copies changed configs into idle cursors, closes cursors that no longer belong
 //! to their group, and finishes interrupted deletions. To report a group's lag, the coordinator queries the leaders of
-//! the partitions (`groups::share_lag`).
+//! the partitions (`groups::share_lag`). `unfetched` opens the cursors that must exist before any member fetches.
 //!
 //! Invariant: a group records a topic before it opens a cursor there, so a cursor that the group does not know can
 //! safely be closed.
@@ -31,6 +31,7 @@ mod opening;
 mod reset;
 mod session;
 mod sweep;
+mod unfetched;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -112,6 +113,7 @@ struct Inner {
     queues: Queues,
     last_session: AtomicU64,
     last_sweep: sweep::LastSweep,
+    last_opening: Arc<tokio::sync::Mutex<unfetched::LastRound>>,
     /// By group, the fetches that get nothing for a reason which no client is told.
     stalls: LogLimit,
 }
@@ -133,6 +135,7 @@ impl Shares {
             queues,
             last_session: AtomicU64::new(0),
             last_sweep: sweep::LastSweep::default(),
+            last_opening: Arc::default(),
             stalls: LogLimit::default(),
         }))
     }

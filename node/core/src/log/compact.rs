@@ -87,8 +87,8 @@ impl Log {
                 let node = Some(self.node_id());
                 let rules = self.of_topic(&local, |image, topic| self.policies.retention(image, topic, node))?;
                 match raft.held_back(&rules, now_ms, trims.get(&local.group()).copied()) {
-                    Some(work) => (Task::Needed, work),
-                    None => (Task::Present, raft.wasteful()?),
+                    Some(work) if self.router.share_pins().are_in_place(&self.image(), &local) => (Task::Needed, work),
+                    _ => (Task::Present, raft.wasteful()?),
                 }
             }
         };

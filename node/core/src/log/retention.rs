@@ -60,7 +60,10 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>) {
     let now_ms = context.clock.wall_ms();
     // One entry cleans up only part of a large deletion. An idle log needs extra entries for the rest.
     let unread = || raft.partition(|machine| machine.has_unread().then(|| machine.log_start())).flatten();
-    let Some(log_start) = raft.expired(&rules, now_ms).or_else(unread) else { return };
+    // A cursor that opens during the check of the pins can lower the offset, so the offset is computed again.
+    let may_delete = raft.expired(&rules, now_ms).is_some() && context.router.share_pins().are_in_place(image, &local);
+    let expired = if may_delete { raft.expired(&rules, now_ms) } else { None };
+    let Some(log_start) = expired.or_else(unread) else { return };
     let proposed = timeout(DEADLINE, raft.propose(vec![Payload::log_start(now_ms, log_start)])).await;
     let moved = matches!(proposed.as_deref(), Ok([Ok(_)]));
     tracing::debug!(group = raft.id().0, log_start, moved, "deleting records that exceed the retention limits");

@@ -163,6 +163,7 @@ async fn survey(rooms: Rooms) {
         rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
         rooms.groups.check_open_rows();
         rooms.shares.sweep();
+        rooms.shares.open_unfetched();
         took = began.elapsed();
     }
 }

@@ -3,6 +3,7 @@ mod backoff_tests;
 mod deletion_tests;
 mod letter_tests;
 mod record_tests;
+mod unfetched_tests;
 
 use futures::FutureExt;
 use model::controller::security::{ANY, Acl, Authorization, Kind, Operation, SecurityChange, USER_TYPE, UserChange};

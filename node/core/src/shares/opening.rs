@@ -19,6 +19,9 @@ const ATTEMPTS_MAX: usize = 3;
 pub(super) enum Start {
     /// Where its cursor is, or else where its configs say. Only for the partition's leader.
     Resume,
+    /// As `Resume`, but only in a topic that the group has recorded, so that deleted offsets stay deleted. Works on any
+    /// node for a partition that was added to the topic later.
+    Unfetched,
     /// Refused if the group has members.
     At(i64),
 }
@@ -71,14 +74,23 @@ impl Shares {
         if known.as_ref().is_some_and(|known| known.rules.share.is_none()) {
             return Err(ShareError::NameTaken);
         }
-        let group = self.record_topic(&cursor.name, partition).await?;
+        let group = match start {
+            Start::Resume | Start::At(_) => self.record_topic(&cursor.name, partition).await?,
+            Start::Unfetched => {
+                let reads =
+                    |group: &ShareSummary| !group.state.is_deleting && group.state.topic(partition.topic).is_some();
+                self.0.groups.share_group(&cursor.name).await?.filter(reads).ok_or(ShareError::NoOffsets)?
+            }
+        };
         let index = group.state.index;
         match start {
-            Start::Resume if known.as_ref().is_some_and(|known| known.rules.group_index() == Some(index)) => {
+            Start::Resume | Start::Unfetched
+                if known.as_ref().is_some_and(|known| known.rules.group_index() == Some(index)) =>
+            {
                 return Ok(());
             }
             Start::At(_) if group.members > 0 => return Err(Code::NonEmptyGroup.into()),
-            Start::Resume | Start::At(_) => {}
+            Start::Resume | Start::Unfetched | Start::At(_) => {}
         }
 
         // A start is final, and older configs could put it behind records that the group is meant to get.
@@ -88,7 +100,7 @@ impl Shares {
             );
         }
         let from = CursorStart::Offset(match start {
-            Start::Resume => self.first_offset(&cursor.name, &group, partition).await?,
+            Start::Resume | Start::Unfetched => self.first_offset(&cursor.name, &group, partition).await?,
             Start::At(offset) => offset,
         });
         let rules = rules_of(&self.image(), &cursor.name, index);
@@ -108,7 +120,7 @@ impl Shares {
         let is_added = group.state.topic(partition.topic).is_some_and(|topic| partition.index.0 >= topic.partitions);
         let position = match self.image().share_settings(name).reset {
             // All records of such a partition are younger than the group's start.
-            _ if is_added => SeekTo::Start,
+            _ if is_added => return Ok(0),
             OffsetReset::Earliest => SeekTo::Start,
             OffsetReset::Latest => SeekTo::End,
             OffsetReset::ByDuration { ms } => SeekTo::TimeMs(self.clock().wall_ms().saturating_sub(ms).max(0)),
