@@ -81,7 +81,9 @@ def check_shown() -> None:
     assert " ".join(lines[0]) == "workers: Stable, share protocol, 1 member, lag 4", lines
     assert lines[3][:4] + lines[3][-2:] == ["jobs-1", "3", "5", "2", "1", "1"], lines
     row = json.loads(flotilla("group", "describe", "workers", "-o", "json").stdout)["partitions"][1]
-    assert (row["pending"], row["dead"]) == (1, 1), row
+    assert (row["pending"], row["dead"], row["lost"]) == (1, 1, 0), row
+    assert "LOST" in lines[1] and ["flotilla.pins", "false"] in lines, lines
+    assert any(line[:2] == ["dead-letter", "topic:"] for line in lines), lines
     peeked = json.loads(flotilla("cursor", "peek", "jobs", "workers", "-o", "json").stdout)
     assert [message["state"] for message in peeked] == ["dead", "pending", "unread"] * 2, peeked
 
@@ -89,7 +91,9 @@ def check_shown() -> None:
     [(series, figure)] = map(str.split, backlogs)
     assert 'kind="share_group",consumer="workers",topic="jobs"' in series and float(figure) == 4, backlogs
     assert page("/console/consumers").count(">workers<") == 1
-    assert ">jobs-1<" in page("/console/group?group=workers")
+    group_page = page("/console/group?group=workers")
+    for text in [">jobs-1<", "Share group", "Lost", "Dead-letter topic", "flotilla.pins"]:
+        assert text in group_page, text
 
 
 def check_operated(member: Member) -> None:

@@ -59,8 +59,16 @@ pub async fn list(State(rooms): State<Rooms>) -> GatheredJson<ShownGroup> {
     responses((status = 200, description = "The group as its coordinator sees it", body = ShownGroup),
         (status = "default", description = "There is no such group, or its coordinator does not respond",
             body = Problem, content_type = "application/problem+json")))]
-pub async fn describe(State(rooms): State<Rooms>, InPath(group): InPath<String>) -> Result<Json<ShownGroup>, Problem> {
-    Ok(Json(find(&rooms, &group).await?.into()))
+pub async fn describe(
+    State(rooms): State<Rooms>,
+    Extension(caller): Extension<Caller>,
+    InPath(group): InPath<String>,
+) -> Result<Json<ShownGroup>, Problem> {
+    let mut shown = ShownGroup::from(find(&rooms, &group).await?);
+    if shown.group.is_share() {
+        shown.configs = rooms.shares.group_configs(&caller, &group);
+    }
+    Ok(Json(shown))
 }
 
 /// Triggers a rebalance of a consumer group

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use model::config::share::DEAD_LETTER_TOPIC;
 use model::config::{self, GROUP_KEYS};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::config::units::{SeekTo, Whence};
 use node_core::groups::{
     ConsumerGroup, GroupMember, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
 use super::quantity::{argument, kafka_settings};
@@ -134,7 +135,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let admin = &options.admin.admin;
     match options.verb {
         Verb::Ls => return ls(admin, format).await,
-        Verb::Describe { group } => describe(admin, format, &one(admin, &group).await?.into()).await?,
+        Verb::Describe { group } => describe(admin, format, &with_configs(admin, &group).await?).await?,
         Verb::Configs { group } => configs(&client, format, &group).await?,
         Verb::Alter(wanted) => alter(&client, format, wanted).await?,
         Verb::Reset(reset) => self::reset(&client, format, reset).await?,
@@ -199,6 +200,17 @@ async fn require_empty(client: &Client, group: &str) -> anyhow::Result<bool> {
 
 async fn one(admin: &str, group: &str) -> anyhow::Result<ConsumerGroup> {
     get(admin, &format!("/v1/groups/{}", segment(group))).await?.json()
+}
+
+async fn with_configs(admin: &str, group: &str) -> anyhow::Result<ShownGroup> {
+    #[derive(Deserialize)]
+    struct Configured {
+        configs: Option<BTreeMap<String, String>>,
+    }
+
+    let response = get(admin, &format!("/v1/groups/{}", segment(group))).await?;
+    let shown = ShownGroup::from(response.json::<ConsumerGroup>()?);
+    Ok(ShownGroup { configs: response.json::<Configured>()?.configs, ..shown })
 }
 
 /// `-` without partitions, since 0 would say that all is read. `20+?` if only a part of the lag is known.
@@ -290,6 +302,8 @@ struct GroupDescription<'a> {
     lag: i64,
     partitions: Vec<CountedPartition<'a>>,
     lag_partial: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    configs: Option<&'a BTreeMap<String, String>>,
 }
 
 #[derive(Serialize)]
@@ -313,6 +327,7 @@ impl<'a> GroupDescription<'a> {
             lag: *lag,
             partitions: partitions.map(|(place, lag)| CountedPartition { lag, counts: counts.get(place) }).collect(),
             lag_partial: shown.lag_partial,
+            configs: shown.configs.as_ref(),
         }
     }
 }
@@ -324,32 +339,32 @@ async fn describe(admin: &str, format: Format, shown: &ShownGroup) -> anyhow::Re
         let tables = if group.is_share() { share_tables(group, &counts) } else { partition_table(group) };
         let members = counted(group.members.len() as u64, "member");
         let ConsumerGroup { group: id, state, protocol, .. } = group;
-        format!("{id}: {state}, {protocol} protocol, {members}, lag {}\n{tables}", lag(shown))
+        let configs = shown.configs.as_ref().map(share_configs).unwrap_or_default();
+        format!("{id}: {state}, {protocol} protocol, {members}, lag {}\n{tables}{configs}", lag(shown))
     })?;
     warn_of_unknown_lags(std::slice::from_ref(shown));
     Ok(())
 }
 
 /// `last` has the cells that depend on the kind of the group.
-fn partition_row(partition: &PartitionLag, last: [String; 2]) -> [String; 8] {
+fn partition_row<const N: usize>(partition: &PartitionLag, last: &[String]) -> [String; N] {
     let tenths = |number: Option<f64>| known(number.map(|number| format!("{number:.1}")));
-    let [seventh, eighth] = last;
-    [
+    let first = [
         format!("{}-{}", partition.topic, partition.partition),
         partition.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
         known(partition.end),
         known(partition.lag),
         tenths(partition.lag_seconds),
         tenths(partition.growth_per_second),
-        seventh,
-        eighth,
-    ]
+    ];
+    let mut cells = first.into_iter().chain(last.iter().cloned());
+    std::array::from_fn(|_| cells.next().unwrap_or_default())
 }
 
 fn partition_table(group: &ConsumerGroup) -> String {
     let row = |partition: &PartitionLag| {
         let owner = [&partition.owner, &partition.host].map(|text| text.clone().unwrap_or_else(|| "-".to_owned()));
-        partition_row(partition, owner)
+        partition_row::<8>(partition, &owner)
     };
     let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
     super::terminal::table(head, &Vec::from_iter(group.partitions.iter().map(row)), &["GROWTH/S"])
@@ -360,6 +375,7 @@ fn partition_table(group: &ConsumerGroup) -> String {
 struct ShareCounts {
     pending: Option<u64>,
     dead: Option<u64>,
+    lost: Option<u64>,
 }
 
 /// In the order of the group's partitions.
@@ -371,7 +387,11 @@ async fn share_counts(admin: &str, group: &ConsumerGroup) -> Vec<ShareCounts> {
             cursors.unwrap_or_default().into_iter().filter_map(|it| Some((it.partition, it.figures?))).collect();
         for partition in partitions {
             let figures = figures.get(&partition.partition);
-            counts.push(ShareCounts { pending: figures.map(|it| it.pending), dead: figures.map(|it| it.dead) });
+            counts.push(ShareCounts {
+                pending: figures.map(|it| it.pending),
+                dead: figures.map(|it| it.dead),
+                lost: figures.map(|it| it.lost),
+            });
         }
     }
     counts
@@ -381,13 +401,22 @@ async fn share_counts(admin: &str, group: &ConsumerGroup) -> Vec<ShareCounts> {
 fn share_tables(group: &ConsumerGroup, counts: &[ShareCounts]) -> String {
     let mut rows = Vec::new();
     for (partition, counts) in group.partitions.iter().zip(counts) {
-        rows.push(partition_row(partition, [counts.pending, counts.dead].map(known)));
+        rows.push(partition_row::<9>(partition, &[counts.lost, counts.pending, counts.dead].map(known)));
     }
-    let head = ["PARTITION", "START", "END", "LAG", "SECONDS", "GROWTH/S", "PENDING", "DEAD"];
+    let head = ["PARTITION", "START", "END", "LAG", "SECONDS", "GROWTH/S", "LOST", "PENDING", "DEAD"];
 
     let member = |it: &GroupMember| [it.id.clone(), it.client_id.clone(), it.host.clone(), it.partitions.to_string()];
     let members = table(["MEMBER", "CLIENT", "HOST", "PARTITIONS"], &Vec::from_iter(group.members.iter().map(member)));
     format!("{}\n{members}", super::terminal::table(head, &rows, &["GROWTH/S"]))
+}
+
+fn share_configs(configs: &BTreeMap<String, String>) -> String {
+    let topic = configs.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty()).map_or("none", String::as_str);
+    let mut rows = Vec::new();
+    for (name, value) in configs {
+        rows.push([name.clone(), if value.is_empty() { "-".to_owned() } else { value.clone() }]);
+    }
+    format!("\ndead-letter topic: {topic}\n\n{}", table(["CONFIG", "VALUE"], &rows))
 }
 
 /// Speaks Kafka's protocol, since the bootstrap address alone says which cluster is meant. The checks and the rows are

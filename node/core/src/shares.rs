@@ -33,17 +33,20 @@ mod session;
 mod sweep;
 mod unfetched;
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use model::controller::security::Resource;
+use model::config::Support;
+use model::controller::ConfigResource;
+use model::controller::security::{Operation, Resource};
 use model::coordinator::Code;
 use model::stream::{NamedCursorView, StreamRefusal};
 use tokio::time::timeout;
 
-use crate::access::{Access, Action, Caller, Describe, Forbidden, Permit};
+use crate::access::{Access, Action, Caller, Describe, Forbidden, GroupName, Permit};
 use crate::base::{Base, Error, PartitionRef};
 use crate::cluster::Cluster;
 use crate::delivery::{Delivery, NamedCursor, StreamError, StreamHandle};
@@ -138,6 +141,17 @@ impl Shares {
             last_opening: Arc::default(),
             stalls: LogLimit::default(),
         }))
+    }
+
+    /// The configs that affect a share group, including defaults. Returns `None` if the caller may not see them.
+    pub fn group_configs(&self, caller: &Caller, group: &str) -> Option<BTreeMap<String, String>> {
+        if !self.access().may(caller, Operation::DescribeConfigs, &GroupName(group)) {
+            return None;
+        }
+        let mut configs = self.image().describe_named(&ConfigResource::Group(group.to_owned()), None);
+        configs
+            .retain(|config| matches!(config.key.support, Support::Honoured) && !config.name.starts_with("consumer."));
+        Some(configs.into_iter().map(|config| (config.name.to_owned(), config.value.unwrap_or_default())).collect())
     }
 
     fn access(&self) -> &Access {

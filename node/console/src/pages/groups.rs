@@ -2,6 +2,7 @@
 //! a cursor in each partition instead of an owner.
 
 use maud::{Markup, html};
+use model::config::share::DEAD_LETTER_TOPIC;
 use node_core::delivery::NamedCursorReport;
 use node_core::groups::{ConsumerGroup, PartitionLag};
 use node_core::monitor::{ChartTarget, Lag, lags_by_member};
@@ -11,8 +12,9 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::pictures::history;
 use crate::request::Request;
+use crate::settings;
 use crate::text::{count, cursor_url, known, lag_records, lag_time, optional, rate, record_url, url};
-use crate::widgets::{ROWS, badge, button, card, figures, incomplete, lag_cells, link, numbers};
+use crate::widgets::{ROWS, badge, button, card, fields, figures, incomplete, lag_cells, link, numbers};
 
 /// The style sheet has this many colours for members.
 const COLOURS: usize = 6;
@@ -26,6 +28,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     } else {
         (members(request, &group), partitions(request, &group))
     };
+    let kind = if group.is_share() { "Share group" } else { "Consumer group" };
     let body = html! {
         (figures(&[
             ("Lag", lag_records(lag)),
@@ -33,10 +36,12 @@ pub async fn one(request: &Request) -> Result<Page> {
             ("Trend", trend(&group.partitions)),
             ("Members", count(group.members.len())),
             ("State", group.state.trim_end_matches("Rebalance").to_owned()),
+            ("Kind", kind.to_owned()),
         ]))
         (charts)
         (members)
         (partitions)
+        @if group.is_share() { (share_configs(request, &group)) }
     };
     let actions = [("rebalance-group", "Rebalance"), ("reset-group", "Reset offsets"), ("delete-group", "Delete")];
     let offered = actions.into_iter().filter(|(page, _)| !group.is_share() || *page != "rebalance-group");
@@ -122,12 +127,14 @@ fn share_members(request: &Request, group: &ConsumerGroup) -> Markup {
 /// The page of each cursor shows its records, and redrives the dead ones.
 async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
     let all = request.rooms.queues.delivery().reports().gather_cursors(&request.caller, None).await;
-    let counts = |cursor: &NamedCursorReport| [cursor.figures.map(|it| it.pending), cursor.figures.map(|it| it.dead)];
-    let mut listing = Listing::new(request, "page", ["Partition", "#Lag", "#Behind", "#Pending", "#Dead"]);
+    let counts = |cursor: &NamedCursorReport| {
+        [cursor.figures.map(|it| it.pending), cursor.figures.map(|it| it.dead), cursor.figures.map(|it| it.lost)]
+    };
+    let mut listing = Listing::new(request, "page", ["Partition", "#Lag", "#Behind", "#Pending", "#Dead", "#Lost"]);
     let cursors = listing.page(all.rows.iter().filter(|it| it.share && it.name == group.group), |cursor| {
         let [records, age] = Key::lag(Lag::of_cursor(cursor));
-        let [pending, dead] = counts(cursor).map(Key::known);
-        [Key::text(&format!("{} {:010}", cursor.topic, cursor.partition)), records, age, pending, dead]
+        let [pending, dead, lost] = counts(cursor).map(Key::known);
+        [Key::text(&format!("{} {:010}", cursor.topic, cursor.partition)), records, age, pending, dead, lost]
     });
     let rows = html! {
         @for cursor in cursors {
@@ -142,6 +149,23 @@ async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
         (incomplete(all.lacks.as_deref()))
         (card("Partitions", listing.table("The group has not fetched from any partition.", rows)))
     }
+}
+
+fn share_configs(request: &Request, group: &ConsumerGroup) -> Markup {
+    let Some(configs) = request.rooms.shares.group_configs(&request.caller, &group.group) else { return html! {} };
+    let dead_letter_topic = configs.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty());
+    let mut rows = Vec::new();
+    for (name, value) in &configs {
+        rows.push((name.clone(), optional((!value.is_empty()).then(|| settings::config(name, value)))));
+    }
+    let body = html! {
+        dl.fields {
+            dt { "Dead-letter topic" }
+            dd { @if let Some(topic) = dead_letter_topic { (link("topic", topic)) } @else { "none" } }
+        }
+        (fields(&rows))
+    };
+    card("Configs", body)
 }
 
 fn owner(group: &ConsumerGroup, index: usize) -> Markup {

@@ -58,11 +58,15 @@ pub struct ShownGroup {
     pub group: ConsumerGroup,
     /// Whether the lag of a partition is unknown, so that `lag` is only a lower bound.
     pub lag_partial: bool,
+    /// The configs of a share group, including defaults. Present only in the description of a single group, and only if
+    /// the user may describe its configs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub configs: Option<BTreeMap<String, String>>,
 }
 
 impl From<ConsumerGroup> for ShownGroup {
     fn from(group: ConsumerGroup) -> Self {
-        Self { lag_partial: group.partitions.iter().any(|row| row.lag.is_none()), group }
+        Self { lag_partial: group.partitions.iter().any(|row| row.lag.is_none()), group, configs: None }
     }
 }
 
