@@ -97,7 +97,7 @@ pub use record_sizes::RecordSize;
 pub use retention::{Discard, RetentionPolicy, StreamLimits};
 pub(crate) use rows::Restored;
 pub use rows::{Row, Value};
-pub use rules::{OrderedBy, RetryBackoff, Rules, RulesError, ShareRules};
+pub use rules::{OrderedBy, Rules, RulesError, ShareRules};
 pub use sizes::Block;
 pub use upgrade::Upgraded;
 pub use view::{ConsumerView, LeasesView, NamedCursorView, Pending, StreamView, Usage};

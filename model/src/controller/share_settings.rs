@@ -8,8 +8,9 @@ use crate::config::share::{
 use crate::controller::features::SHARE_VERSION;
 use crate::controller::image::Settings;
 use crate::controller::{ConfigResource, Image};
+use crate::cursor::ackset::Backoff;
 use crate::ids::NodeId;
-use crate::stream::{OrderedBy, RetryBackoff};
+use crate::stream::OrderedBy;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareSettings {
@@ -25,14 +26,14 @@ pub struct ShareSettings {
     pub letters_have_value: bool,
     pub ordered_by: Option<OrderedBy>,
     pub pins: bool,
-    pub backoff: Option<RetryBackoff>,
+    pub backoff: Option<Backoff>,
 }
 
 impl Image {
     pub fn share_settings(&self, group: &str) -> ShareSettings {
         let value = |name: &str| self.group_value(group, name, None);
         let has_letters = self.feature(SHARE_VERSION) >= 2 && !value(DEAD_LETTER_TOPIC).is_empty();
-        let backoff = RetryBackoff {
+        let backoff = Backoff {
             first_ms: value(RETRY_BACKOFF).parse().unwrap_or(0),
             max_ms: value(RETRY_BACKOFF_MAX).parse().unwrap_or(0),
         };

@@ -8,7 +8,7 @@ use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
     Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, Outline, Replacement, RetentionPolicy,
-    RetryBackoff, Rules, ShareRules, StreamLimits, Terms, Unsent, When,
+    Rules, ShareRules, StreamLimits, Terms, Unsent, When,
 };
 
 impl Batch {
@@ -83,7 +83,7 @@ impl Rules {
             Some(ShareRules { group_index: _, reads_uncommitted: _, can_renew: _, letters_have_value: _, backoff }) => {
                 match backoff {
                     None => V5,
-                    Some(RetryBackoff { first_ms: _, max_ms: _ }) => V6,
+                    Some(_) => V6,
                 }
             }
         };

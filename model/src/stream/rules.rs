@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::Leases;
+use crate::cursor::ackset::Backoff;
 use crate::limits::NAME_BYTES_MAX;
 use crate::named::is_default;
 
@@ -41,24 +42,9 @@ pub struct ShareRules {
     pub can_renew: bool,
     /// A dead letter has the key and the value of its record.
     pub letters_have_value: bool,
-    /// From storage level 6 on.
+    /// The delay of a record that a member has released. From storage level 6 on.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub backoff: Option<RetryBackoff>,
-}
-
-/// How long a share group delays a record that a member has released.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RetryBackoff {
-    pub first_ms: i64,
-    pub max_ms: i64,
-}
-
-impl RetryBackoff {
-    /// The delay after so many failed deliveries. It doubles with each, up to the maximum.
-    pub fn delay_ms(self, deliveries: u64) -> i64 {
-        let factor = 1_i64 << deliveries.saturating_sub(1).min(62);
-        self.first_ms.saturating_mul(factor).min(self.max_ms)
-    }
+    pub backoff: Option<Backoff>,
 }
 
 /// Which messages are delivered one at a time and in order: those that agree in this.

@@ -185,7 +185,8 @@ impl Cursor {
         let Some(backoff) = self.share().and_then(|share| share.backoff) else { return };
         for range in released {
             if now_ms < range.due_ms && !self.rules().is_spent(range.deliveries) {
-                let due_ms = now_ms.saturating_add(backoff.delay_ms(range.deliveries));
+                let due_ms =
+                    now_ms.saturating_add(backoff.delay_ms(u32::try_from(range.deliveries).unwrap_or(u32::MAX)));
                 self.owners.change_range(range.from, range.to, |_, lease| lease.due_ms = due_ms);
             }
         }

@@ -192,7 +192,7 @@ fn the_backoff_of_a_share_group_needs_level_6() {
         assert_eq!(described.iter().any(|key| key.name == RETRY_BACKOFF), level == 6);
     }
     let backoff = machine.image().share_settings("g").backoff.unwrap();
-    assert_eq!([1, 2, 3, u64::MAX].map(|deliveries| backoff.delay_ms(deliveries)), [1_000, 2_000, 4_000, 3_600_000]);
+    assert_eq!([1, 2, 3, u32::MAX].map(|deliveries| backoff.delay_ms(deliveries)), [1_000, 2_000, 4_000, 3_600_000]);
 }
 
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {

@@ -1,5 +1,5 @@
 //! The topics that the share groups with `flotilla.pins=true` read, as their coordinators last reported them. Only a
-//! cursor can pin records, so retention waits in a partition until the module `shares` has opened such a group's cursor.
+//! cursor can pin records, so retention waits in a partition until `shares` has opened such a group's cursor.
 //!
 //! Invariant: a group whose coordinator has not responded yet counts as a reader of every topic.
 use std::collections::{BTreeMap, BTreeSet};

@@ -137,7 +137,7 @@ impl Shares {
 
     fn note_unopened(&self, group: &str, error: &ShareError) {
         if self.0.stalls.count(group).is_some() {
-            tracing::info!(group, %error, "cannot open a share group's cursors; with flotilla.pins, retention may wait");
+            tracing::info!(group, %error, "cannot open a share group's cursors, which can delay retention");
         }
     }
 }

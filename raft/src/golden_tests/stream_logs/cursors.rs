@@ -331,7 +331,7 @@ pub(super) fn lease_ranges(log: &mut Log<'_>) {
 
 /// A release and a dismissal delay a record, but a recall and the last failure do not.
 pub(super) fn share_backoff(log: &mut Log<'_>) {
-    let backoff = Some(model::stream::RetryBackoff { first_ms: 20, max_ms: 30 });
+    let backoff = Some(model::cursor::ackset::Backoff { first_ms: 20, max_ms: 30 });
     let share = Some(Box::new(ShareRules { backoff, ..ShareRules::default() }));
     log.commands([Command::Upgrade]);
     let cursor = log.open("group", Rules { share, ..leased(3, short_leases()) });
