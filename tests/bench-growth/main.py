@@ -13,6 +13,7 @@ import archives
 import backups
 import idle
 import queues
+import shares
 import streams
 import strings
 import subjects
@@ -35,6 +36,8 @@ class Case:
     start: Callable[..., AbstractContextManager[Cluster]] = started
     # A tenth of the larger size, unless it is given.
     smaller_size: int | None = None
+    # Whether --scale applies.
+    is_scaled: bool = True
 
 
 CASES = {
@@ -64,6 +67,7 @@ CASES = {
     "account-info": Case(idle.account_info, 10_000, doors=("nats",)),
     "one-group": Case(topics.one_group, 100_000),
     "members": Case(topics.members, 2_000),
+    "share-workers": Case(shares.workers, 5, nodes=3, smaller_size=3, is_scaled=False),
     "delete-records": Case(topics.delete_records, 10_000),
     "transaction-ids": Case(transactions.short_lived_ids, 1_000_000),
     "three-nodes": Case(partial(queues.definitions, 10), 50_000, nodes=3),
@@ -87,12 +91,13 @@ def passes(name: str, options: argparse.Namespace) -> bool:
     """Runs a case and prints its rows."""
     case = CASES[name]
     size = max(1, round(case.larger_size * options.scale / 10))
+    larger = 10 * size if case.is_scaled else case.larger_size
     try:
-        small, large = measure(case, case.smaller_size or size, options), measure(case, 10 * size, options)
+        small, large = measure(case, case.smaller_size or size, options), measure(case, larger, options)
         for _ in range(ATTEMPTS - 1):
             if not growing(small, large):
                 break
-            large = {operation: min(cost, large[operation]) for operation, cost in measure(case, 10 * size, options).items()}
+            large = {operation: min(cost, large[operation]) for operation, cost in measure(case, larger, options).items()}
     except Exception as error:
         print(f"{name:<17}FAIL {error!r}", flush=True)
         return False
@@ -101,7 +106,7 @@ def passes(name: str, options: argparse.Namespace) -> bool:
         before, after, wall = (f"{each:.3f}" for each in [small[operation].amount, cost.amount, cost.wall_ms])
         growth = cost.amount / small[operation].amount
         verdict = " FAIL" if operation in failed else ""
-        print(ROW.format(name, operation, f"{10 * size:,}", before, after, f"{growth:.1f}", wall, verdict), flush=True)
+        print(ROW.format(name, operation, f"{larger:,}", before, after, f"{growth:.2f}", wall, verdict), flush=True)
     return not failed
 
 
@@ -119,6 +124,7 @@ def main() -> int:
     print(f"CPU milliseconds for one operation, unless it names a unit. Growth above {GROWTH_MAX} fails;")
     print(f"of memory or a point, above {backups.MEMORY_GROWTH_MAX}; of a look-up or a watched put, above {subjects.LOOK_UP_GROWTH_MAX}.")
     print(f"In the idle cases, 1x is one idle consumer. They and account-info fail above {idle.GROWTH_MAX}.")
+    print(f"share-workers compares five workers with three, and fails above {shares.TIME_MAX}.")
     print(ROW.format("case", "operation", "size 10x", "at 1x", "at 10x", "growth", "wall 10x", ""), flush=True)
     failed = [name for name in chosen if not passes(name, options)]
     print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")
