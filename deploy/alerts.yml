@@ -265,6 +265,13 @@ groups:
         annotations:
           summary: "Retention or a trim has deleted messages from {{ $labels.topic }} before cursor {{ $labels.cursor }} read them. `flotilla cursor ls` shows how many. Increase the retention, or set `pins=true` on the cursor."
           runbook: docs/runbook.md#a-cursor-loses-messages
+      - alert: CursorDeadMessages
+        expr: sum by (cluster_id, cursor, topic) (increase(flotilla_cursor_dead_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
+        for: 0m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Messages of the cursor or share group {{ $labels.cursor }} on {{ $labels.topic }} were rejected or have reached the delivery limit. Fix the cause, and then run `flotilla cursor redrive`."
+          runbook: docs/runbook.md#a-consumer-has-dead-messages
       - alert: CursorDeadLettersWait
         expr: sum by (cluster_id, cursor, topic) (flotilla_cursor_dead_letters_waiting * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 5m

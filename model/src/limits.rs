@@ -174,6 +174,15 @@ pub const NAMED_CURSORS_MAX: usize = 1_024;
 pub const CURSOR_NAME_BYTES_MAX: usize = 1_024;
 /// Bytes of one named cursor, about 200,000 pending messages, and of all that a log has.
 pub const NAMED_CURSOR_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The pages of 128 offsets in which a log's ledger marks the waiting messages of filtered cursors. When the pages are
+/// full, newer messages get their marks later, so no client is affected.
+pub const MARK_PAGES_SHARED: usize = 16_384;
+/// The pages that a cursor may have even if other cursors fill the shared ones.
+pub const MARK_PAGES_RESERVED: usize = 16;
+/// Bounds the work of applying one command that marks messages.
+pub const MARKS_PER_COMMAND_MAX: usize = 8_192;
+/// How long health warns after a consumer's last dead or lost message.
+pub const LOSS_WARNING_MS: i64 = 60 * 60 * 1_000;
 pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Pending messages that share a row. An acknowledgement of one rewrites the row, at about five bytes a message.
 pub const OWNED_RUN_MAX: usize = 128;

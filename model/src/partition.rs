@@ -233,6 +233,8 @@ impl PartitionMachine {
             return;
         }
         let before = self.state.log_start;
+        let cause = stream::ledger::Cause::Retention { now_ms: at.leader_ts };
+        stream::ledger::count_deletion(&mut self.stream, before, asked.min(self.state.next_offset), cause);
         self.state.log_start = self.stream.move_start(before.max(asked), self.extent());
         check!(self.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");
         self.forget_epochs(out);

@@ -137,6 +137,7 @@ bugs! {
     HeldAbortedDropped = "a pass that saves space drops aborted records that a share group has yet to finish (no dead letter, and their keys overtake)",
     AnybodyAcknowledges = "a share group takes the verdict of a member that does not hold the record (a late release gives it two holders)",
     DismissAccepts = "the records of a share session that ends count as accepted (the jobs of a worker that dies are lost)",
+    AcceptUncounted = "a share group does not count the records that it accepts (messages leave without being counted)",
     RecallCounts = "a new leader's recall of a share group's records uses up a delivery (restarts kill records)",
     PointBeforePack = "a point is stored before its last pack (a failed upload leaves a listed point that cannot be fetched)",
     LastGenerationPruned = "a generation is pruned by its age alone, though no whole one follows it (the archive is left without a point)",

@@ -49,6 +49,7 @@ mod interest;
 mod key;
 mod leases;
 mod leasing;
+pub(crate) mod ledger;
 mod load;
 mod markers;
 mod owned_run;
@@ -75,8 +76,8 @@ use serde::{Deserialize, Serialize};
 
 pub use command::{
     Acknowledge, Acknowledgement, Batch, Change, Claim, Claimed, Command, Count, CursorRef, DeletePolicy, DeleteResult,
-    DeleteScope, Deletion, IdRange, Outline, PositionRange, RangedTake, Replacement, Reply, Start, StreamRefusal, Take,
-    Terms, TrimStep, Unsent, When,
+    DeleteScope, Deletion, IdRange, LedgerCommand, Outline, PositionRange, RangedTake, Replacement, Reply, Start,
+    StreamRefusal, Take, Terms, TrimStep, Unsent, When,
 };
 pub use condition::{Condition, KeyEnd, Replaces, UnmetCondition};
 pub use cursor::{Cursor, Identity, Progress};
@@ -88,8 +89,9 @@ pub use id::{Extent, Head, Id, IdRefusal, Position, TrimStrategy, WantedId};
 pub use ids::{Place, Run};
 pub use index::Indexed;
 pub(crate) use interest::Audience;
-pub use key::{Key, Part};
+pub use key::{Key, LedgerKey, Part};
 pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, LeasedRange, Leases, Receipt};
+pub use ledger::{Account, Ledger, LedgerHead, LedgerValue, MessageCounts, RecentCount};
 pub use owned_run::{OwnedRun, Owner, RunMember};
 pub use owners::Consumer;
 pub use reader::{Reader, ReaderCommand, ReaderRef};
@@ -127,6 +129,7 @@ pub struct StreamState {
     cursors: cursors::Cursors,
     readers: readers::Readers,
     cost: cost::Cost,
+    pub ledger: Ledger,
     /// Set once the log has the rules of storage level 5.
     upgraded: Option<Upgraded>,
     touched: BTreeSet<Key>,

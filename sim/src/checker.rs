@@ -20,6 +20,7 @@ pub mod committed_durable;
 pub mod committed_stays;
 pub mod compacted_newest;
 pub mod confirmed_committed;
+pub mod counts_add_up;
 pub mod cursor_owners;
 pub mod cursor_settled;
 pub mod cursors_apart;

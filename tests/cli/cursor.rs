@@ -173,6 +173,13 @@ fn retention_spares_what_is_pinned_and_counts_what_it_takes() {
     let lost = "flotilla_cursor_lost_total{cursor=\"slow\",topic=\"plain\",partition=\"0\"} 4\n";
     assert!(page(&sh, 0, "/metrics").contains(lost));
 
+    // The warnings leave the exit code alone, and a seek clears them.
+    sh.says("flotilla cluster health", "cursor slow of plain-0 has lost 4 messages");
+    sh.says("flotilla cluster health", "cursor slow of dying-0 has 1 dead message");
+    assert!(page(&sh, 0, "/").contains("slow of plain-0 has lost 4 messages"));
+    sh.out("flotilla cursor seek plain slow --to latest");
+    assert!(!page(&sh, 0, "/v1/findings").contains("lost_messages"));
+
     sh.out("flotilla cursor set pinned slow pins=; flotilla cursor set dying slow dead.letter.topic=");
     has(&sh, "pinned slow", &[("lost", 4)]);
     has(&sh, "dying slow", &[("lost", 4), ("dead_waiting", 0), ("dead_without_record", 1)]);

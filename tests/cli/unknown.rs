@@ -49,7 +49,7 @@ fn what_is_unknown_is_not_zero_and_a_list_says_what_it_lacks() {
     assert_eq!(sh.out("flotilla group ls -o json || echo $?"), "[]\n3\n");
     sh.awaits("flotilla queue ls | tr -s ' '", "jobs jobs - ? ? ? ? ? ? ");
     sh.says("flotilla queue ls", "warning: no leader responded for 1 queue");
-    sh.awaits("flotilla consumer ls | tr -s ' '", "\njobs queue jobs queue / ? ? ? ? -\n");
+    sh.awaits("flotilla consumer ls | tr -s ' '", "\njobs queue jobs queue / ? ? ? ? - -\n");
     assert_eq!(totals(admin), json!({ "queues_down": 1 }));
     shows(admin, "/console/groups", "Groups may be missing");
     shows(admin, "/console/queues", ">?<");

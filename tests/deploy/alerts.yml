@@ -477,6 +477,18 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
 
+  - name: a message dies, and the alert clears
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_cursor_dead_total{job="pods", instance="a1", cursor="c", topic="t", partition="0"}', values: 7x4 8x15 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CursorDeadMessages", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (cluster_id, cursor, topic) (ALERTS{alertname="CursorDeadMessages", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
+      - { expr: 'ALERTS{alertname="CursorDeadMessages", alertstate="firing"}', eval_time: 16m, exp_samples: [] }
+
   - name: dead letters wait, and others leave in time
     interval: 1m
     input_series:

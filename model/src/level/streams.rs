@@ -7,8 +7,8 @@ use super::Level::{self, V4, V5, V6};
 use super::commands::highest;
 use crate::named::Named;
 use crate::stream::{
-    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, OrderedBy, Outline, Replacement, RetentionPolicy,
-    Rules, ShareRules, StreamLimits, Terms, Unsent, When,
+    Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, LedgerCommand, OrderedBy, Outline, Replacement,
+    RetentionPolicy, Rules, ShareRules, StreamLimits, Terms, Unsent, When,
 };
 
 impl Batch {
@@ -26,6 +26,7 @@ impl Command {
             Self::Keep(Named(limits)) => limits.level(),
             Self::Upgrade | Self::Evict(_) | Self::EndLoad(_) | Self::Reader(_) => V5,
             Self::Deadline(_) => V5,
+            Self::Ledger(LedgerCommand::Start | LedgerCommand::Purge { .. } | LedgerCommand::Mark { .. }) => V6,
             Self::Delete(_) | Self::TrimStep(_) => V5,
             Self::BeginLoad(Named(Outline { start: _, next: _, max_timestamp: _, max_timestamp_offset: _ })) => V5,
         }

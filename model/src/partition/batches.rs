@@ -13,7 +13,9 @@ use crate::invariants::{self, InvariantId};
 use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
-use crate::stream::{ApplyContext, Audience, Block, CursorRef, IdRefusal, Position, Run, UnmetCondition, WantedId};
+use crate::stream::{
+    ApplyContext, Audience, Block, CursorRef, IdRefusal, Position, Run, UnmetCondition, WantedId, ledger,
+};
 use crate::transaction::{End, Step};
 use crate::{check, limits};
 
@@ -171,6 +173,7 @@ impl PartitionMachine {
             // While clocks differ, an entry has the earliest time and its records the latest.
             let deadline = self.stream.deadline_for(&condition, extent.next, at.leader_ts.max(facts.max_timestamp));
             self.stream.note(batch, Block::of_batch(batch, facts.record_count), &condition, extent);
+            ledger::count_append(&mut self.stream, batch, facts, extent.next);
             if let Some(deadline) = deadline {
                 self.stream.put_deadline(deadline);
             }

@@ -18,10 +18,11 @@ impl PartitionMachine {
     }
 
     /// A reader's position stays at its last message. The deleted offsets behind it may be markers and aborted records,
-    /// so only those after the last marker count as lost.
+    /// so only those after the last marker and the last purge count as lost.
     pub fn reader_view(&self, reader: &Reader, delivered: Delivered) -> NamedCursorView {
         let mut view = self.stream.reader_view(reader, delivered, self.stable_extent());
-        view.progress.lost = view.progress.lost.min((self.state.log_start - self.markers_end()).max(0) as u64);
+        let from = self.markers_end().max(self.stream.ledger.head().purged_below);
+        view.progress.lost = view.progress.lost.min((self.state.log_start - from).max(0) as u64);
         view
     }
 
@@ -83,6 +84,10 @@ impl PartitionMachine {
             Command::Delete(deletion) => {
                 let results = self.delete_records(context, out, |stream| stream.delete(deletion, context, rows))?;
                 return Ok(stream::Reply::Deleted(results));
+            }
+            Command::Ledger(command) => {
+                stream::ledger::apply(&mut self.stream, command, extent);
+                0
             }
             Command::TrimStep(step) => {
                 self.delete_records(context, out, |stream| stream.trim_step(&step, context, rows))?

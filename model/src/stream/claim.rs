@@ -61,6 +61,7 @@ impl Cursor {
         }
 
         self.owners.see(&name, now, !claimed.messages.is_empty() && !terms.own_only);
+        self.dropped += claimed.dropped.len() as u64;
         self.kill(&[], &dead, around)?;
         Ok(claimed)
     }
@@ -109,6 +110,8 @@ impl Cursor {
         let offsets: Vec<i64> = deaths.keys().copied().collect();
         for offset in &offsets {
             self.died.insert(*offset, offset + 1);
+            // A forced claim can take a message whose dead letter is waiting. That message does not die twice.
+            self.dropped += u64::from(self.set.exception(*offset).dead.is_some());
         }
         self.set.revive(&offsets, &mut self.set_rows);
         let ranges = Ranges::of(offsets.into_iter().map(|offset| (offset, offset + 1)));

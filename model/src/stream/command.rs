@@ -53,6 +53,24 @@ pub enum Command {
     Deadline(DeadlineCommand),
     Delete(Deletion),
     TrimStep(TrimStep),
+    /// From storage level 6 on.
+    Ledger(LedgerCommand),
+}
+
+/// A command for the ledger, which counts the messages of the named cursors. Each is safe to repeat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LedgerCommand {
+    Start,
+    /// The records below this offset, or all records, are about to be deleted on purpose.
+    Purge {
+        before: Option<i64>,
+    },
+    /// These records match the filter that the cursor had at this version of its account.
+    Mark {
+        cursor: CursorRef,
+        version: u64,
+        offsets: Ranges,
+    },
 }
 
 /// The counters of a copied log.

@@ -39,7 +39,7 @@ pub struct Progress {
     pub read: Option<u64>,
     /// Messages that were ever acknowledged.
     pub acknowledged: u64,
-    /// Messages that the log start passed before they were handed out.
+    /// Messages that the log start passed before they were handed out. A view has the ledger's count instead.
     pub lost: u64,
     /// Dead messages that became unread again.
     pub revived: u64,
@@ -70,6 +70,8 @@ pub struct Cursor {
     pub(super) set_rows: Vec<ackset::Row>,
     /// The offsets that the running command has acknowledged.
     pub(super) accepted: Vec<i64>,
+    /// How many pending messages the running command has ended without an acknowledgement or a death.
+    pub(super) dropped: u64,
 }
 
 /// What a command sees around its cursor.
@@ -316,7 +318,7 @@ impl Cursor {
     /// Passes over offsets that cannot be handed out, whether they are unread or have a lease.
     fn pass(&mut self, skipped: Ranges, around: Around<'_>) -> Result<u64, StreamRefusal> {
         for (from, to) in skipped.within(around.extent.next).unwrap_or_default() {
-            self.owners.remove_leased(from, to);
+            self.dropped += self.owners.remove_leased(from, to).len() as u64;
         }
         self.settle(Verdict::Accept, skipped, around)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::cursor::{Around, Identity};
+use super::ledger::{self, Cause};
 use super::owners::{LEASE_BYTES, OWNER_BYTES};
 use super::{
     Change, Command, ConsumerConflict, Cursor, CursorRef, Extent, Leases, RangedTake, Replacement, Reply,
@@ -179,6 +180,7 @@ impl StreamState {
             Cursor::open(identity, start, Around { at: context.at, extent: context.extent, stream: self, room })?;
         cursor.take_rows(number, rows);
         self.cursors.insert(number, cursor);
+        ledger::open_accounts(self, context.extent);
         Ok(Reply::Changed(1))
     }
 
@@ -214,12 +216,15 @@ impl StreamState {
             passed.push((cursor.set.state().next, cursor.progress.sought.min(context.extent.next)));
         }
         if change == Change::Close {
+            self.ledger.close_account(which.number);
             rows.extend(cursor.rows(which.number).map(|row| Row { value: None, ..row }));
             self.erase_settled(passed, &[], context.extent);
             return Ok(Reply::Changed(1));
         }
 
+        let before = self.ledger.before(which.number, &cursor, &change, &self.gone, context.extent);
         let reply = cursor.change(change, Around { at: context.at, extent: context.extent, stream: self, room });
+        self.ledger.after(before, &mut cursor, &self.gone, context.at.leader_ts);
         let mut accepted = std::mem::take(&mut cursor.accepted);
         // A cursor that only looks into a work queue takes nothing away from its workers.
         if self.limits.retention == RetentionPolicy::WorkQueue && cursor.rules().consumer_leases().is_none() {
@@ -246,6 +251,12 @@ impl StreamState {
             return Err(StreamRefusal::StreamFull);
         }
 
+        for (from, to) in &within {
+            ledger::count_deletion(self, *from, *to, Cause::Retention { now_ms: context.at.leader_ts });
+        }
+        // The ledger must not count the same records as skipped or removed.
+        let counted = std::mem::take(&mut self.ledger);
+
         let mut losses: Vec<(CursorRef, u64)> = Vec::new();
         for (which, cursor) in self.cursors() {
             let unread = within.iter().map(|(from, to)| cursor.unread_before(*to, self, Extent { start: *from, next }));
@@ -260,6 +271,7 @@ impl StreamState {
             evicted += self.count(from, to);
             self.erase(from, to);
         }
+        self.ledger = counted;
         Ok(evicted)
     }
 
@@ -275,7 +287,10 @@ impl StreamState {
         let room = self.room(context);
         let Some(mut cursor) = self.cursors.remove(which) else { return };
         let around = Around { at: context.at, extent: context.extent, stream: self, room };
-        let _or_with_its_next_take = cursor.change(Change::Skip(ranges), around);
+        let change = Change::Skip(ranges);
+        let before = self.ledger.before(which.number, &cursor, &change, &self.gone, context.extent);
+        let _or_with_its_next_take = cursor.change(change, around);
+        self.ledger.after(before, &mut cursor, &self.gone, context.at.leader_ts);
         cursor.progress.lost += lost;
         cursor.take_rows(which.number, rows);
         self.cursors.insert(which.number, cursor);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::ledger::{self, Cause};
 use super::{
     ApplyContext, Change, Cursor, DeletePolicy, DeleteResult, DeleteScope, Deletion, Extent, Id, Position, Row,
     StreamRefusal, StreamState, TrimStep,
@@ -109,9 +110,14 @@ impl StreamState {
     ) -> Result<u64, StreamRefusal> {
         self.check_deletable(context)?;
         let plan = self.plan_trim(step, u64::MAX, context.extent)?;
+        // A trim to a length is how Redis clients apply retention.
+        let cause = if step.keep > 0 { Cause::Retention { now_ms: context.at.leader_ts } } else { Cause::Intended };
         let mut deleted = OffsetSet::default();
         for (from, to) in plan.step.ranges.within(context.extent.next).unwrap_or_default() {
+            ledger::count_deletion(self, from, to, cause);
+            let counted = std::mem::take(&mut self.ledger);
             self.erase(from, to);
+            self.ledger = counted;
             deleted.insert(from, to);
         }
 
@@ -151,9 +157,8 @@ impl StreamState {
             }
 
             let before = cursor.bytes();
-            for id in ids {
-                cursor.owners.remove(id);
-            }
+            let removed = ids.into_iter().filter_map(|id| cursor.owners.remove(id)).count();
+            self.ledger.count_removed(*number, cursor, removed as u64);
             cursor.forget_idle_members();
             cursor.take_rows(*number, rows);
             self.cursors.bytes -= before - cursor.bytes();

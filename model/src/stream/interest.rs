@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use super::ledger::{self, Cause};
 use super::{CursorRef, Extent, RetentionPolicy, StreamState, records};
 use crate::subject;
 
@@ -40,6 +41,7 @@ impl StreamState {
 
     /// Notes that the record which is about to get this offset is removed at once.
     pub(crate) fn note_unwanted(&mut self, offset: i64) {
+        ledger::count_deletion(self, offset, offset + 1, Cause::Intended);
         self.gone.insert(offset, offset + 1);
     }
 

@@ -33,6 +33,16 @@ pub enum Key {
     ReaderAt(u64),
     /// The deadline of this generation.
     Deadline(u64),
+    Ledger(LedgerKey),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LedgerKey {
+    Head,
+    /// The account of the cursor with this number.
+    Account(u32),
+    /// A page of that cursor's marks.
+    Marks(u32, i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -85,6 +95,12 @@ impl Key {
             Key::Reader(number) => of(12, &number.to_be_bytes()),
             Key::ReaderAt(number) => of(13, &number.to_be_bytes()),
             Key::Deadline(generation) => of(14, &generation.to_be_bytes()),
+            Key::Ledger(LedgerKey::Head) => of(15, &[]),
+            Key::Ledger(LedgerKey::Account(number)) => of(16, &number.to_be_bytes()),
+            Key::Ledger(LedgerKey::Marks(number, page)) => {
+                of(17, &number.to_be_bytes());
+                of(0, &page.to_be_bytes());
+            }
         }
     }
 }

@@ -184,7 +184,7 @@ impl Cursor {
                 }
                 LeaseVerdict::Renew if lease.due_ms <= now_ms && around.stream.is_upgraded() => {}
                 LeaseVerdict::Renew => self.owners.lease(message, Lease { due_ms: renewed_ms, ..lease }),
-                LeaseVerdict::Retire if !is_there => _ = self.owners.remove(id),
+                LeaseVerdict::Retire if !is_there => self.dropped += u64::from(self.owners.remove(id).is_some()),
                 LeaseVerdict::Retire if lease.due_ms <= now_ms && self.is_spent(&owner) => {
                     // If the cursor has no memory for a dead letter, retry after another lease.
                     self.owners.lease(message, Lease { due_ms: renewed_ms, ..lease });

@@ -1,7 +1,9 @@
 //! Moves the state of a stream into another log that has the same offsets (`partition/load`).
 //! Invariant: what names the entries, bytes or dead-letter targets of the copied log stays behind.
 
-use super::{Block, Command, DeadlineCommand, Extent, Key, Part, Restored, Row, StreamState, Value};
+use super::{
+    Block, Command, DeadlineCommand, Extent, Key, LedgerCommand, Part, Restored, Row, StreamState, Value, ledger,
+};
 use crate::cursor::ackset;
 
 /// More than any batch counts.
@@ -17,6 +19,7 @@ impl StreamState {
             Command::SetHead { .. } | Command::Open { .. } | Command::Change(..) | Command::Evict(_) => {
                 self.is_loading()
             }
+            Command::Ledger(command) => matches!(command, LedgerCommand::Purge { .. }) && self.is_loading(),
             Command::Reader(_) => self.is_loading(),
             Command::Deadline(DeadlineCommand::Renew(_)) => self.limits.is_sealed || self.is_loading(),
             Command::Deadline(DeadlineCommand::Expire(_) | DeadlineCommand::Lift) => false,
@@ -26,8 +29,12 @@ impl StreamState {
 
     /// The rows for another log. There, the dead letters that have yet to leave get their targets and numbers anew.
     pub(crate) fn copied_rows(&self) -> Vec<Row> {
-        let is_of_this_log =
-            |row: &Row| matches!(row.key, Key::Cost | Key::Sample(_) | Key::Cursor(_, Part::Set(ackset::Key::Last(_))));
+        let is_of_this_log = |row: &Row| {
+            matches!(
+                row.key,
+                Key::Cost | Key::Ledger(_) | Key::Sample(_) | Key::Cursor(_, Part::Set(ackset::Key::Last(_)))
+            )
+        };
         // A reader goes with its client, which makes another.
         let is_of_reader = |row: &Row| matches!(row.key, Key::Reader(_) | Key::ReaderAt(_));
         let mut rows: Vec<Row> = self.rows().filter(|row| !is_of_this_log(row) && !is_of_reader(row)).collect();
@@ -66,6 +73,7 @@ impl StreamState {
 
         let before = std::mem::replace(self, copy);
         self.cost = before.cost;
+        self.ledger = before.ledger;
         self.touched.extend(before.touched);
         self.touched.extend(before.deadlines.by_generation.into_keys().map(Key::Deadline));
         self.begin(extent);
@@ -76,6 +84,7 @@ impl StreamState {
         self.limits.version = 0;
         self.keep(before.limits, extent);
         self.limits = before.limits;
+        ledger::open_accounts(self, extent);
         true
     }
 }

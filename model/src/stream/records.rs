@@ -22,7 +22,11 @@ pub(super) fn split(batch: &[u8]) -> Option<Vec<&[u8]>> {
 
 /// The key of a batch's only record.
 pub(super) fn only_key(batch: &[u8]) -> Option<&[u8]> {
-    let [mut record] = <[&[u8]; 1]>::try_from(split(batch)?).ok()?;
+    let [record] = <[&[u8]; 1]>::try_from(split(batch)?).ok()?;
+    key(record)
+}
+
+pub(super) fn key(mut record: &[u8]) -> Option<&[u8]> {
     let _length = varint(&mut record)?;
     let _attributes = record.try_get_u8().ok()?;
     let _timestamp_delta = varint(&mut record)?;

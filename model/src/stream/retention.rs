@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
+use super::ledger::{self, Cause};
 use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
 use crate::limits;
 use crate::named::is_default;
@@ -264,6 +265,7 @@ impl StreamState {
     /// Removes the records of `from..to`, which lie in the log.
     pub(super) fn erase(&mut self, from: i64, to: i64) {
         if from < to {
+            ledger::count_deletion(self, from, to, Cause::Intended);
             self.forget(from, to);
             self.gone.insert(from, to);
             self.forget_emptied_runs(from, to);

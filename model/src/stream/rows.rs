@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cursor::Identity;
 use super::{
-    Block, Consumer, Cursor, Deadline, Delivered, Extent, Head, Indexed, Key, Lease, OwnedRun, Owner, Part, Position,
-    Progress, Reader, RecordSize, Run, StreamLimits, StreamState, Upgraded,
+    Block, Consumer, Cursor, Deadline, Delivered, Extent, Head, Indexed, Key, Lease, LedgerValue, OwnedRun, Owner,
+    Part, Position, Progress, Reader, RecordSize, Run, StreamLimits, StreamState, Upgraded,
 };
 use crate::cursor::ackset::{self, AckSet, Chunk};
 use crate::invariants::InvariantId;
@@ -40,6 +40,7 @@ pub enum Value {
     Owners(OwnedRun, Option<Lease>),
     Reader(Box<Named<Reader>>),
     Deadline(Deadline),
+    Ledger(LedgerValue),
 }
 
 /// A row to write, or without a value to delete.
@@ -52,6 +53,7 @@ pub struct Row {
 impl StreamState {
     /// The rows outside of cursors that have changed since the last call.
     pub(crate) fn take_rows(&mut self, rows: &mut Vec<Row>) {
+        self.touched.extend(self.ledger.take_touched().into_iter().map(Key::Ledger));
         let gone = self.gone.take_dirty().into_iter().map(Key::Gone);
         rows.extend(std::mem::take(&mut self.touched).into_iter().chain(gone).map(|key| self.row(key)));
     }
@@ -77,6 +79,7 @@ impl StreamState {
             }
             Key::ReaderAt(number) => self.readers.open.get(&number).map(|(_, at)| Value::Delivered(*at)),
             Key::Deadline(generation) => self.deadline_named(generation).map(Value::Deadline),
+            Key::Ledger(key) => self.ledger.value(key).map(Value::Ledger),
         };
         Row { key, value }
     }
@@ -93,6 +96,7 @@ impl StreamState {
             .chain(self.sizes.of_records.pages.keys().copied().map(Key::Sizes))
             .chain(self.readers.open.keys().flat_map(|number| [Key::Reader(*number), Key::ReaderAt(*number)]))
             .chain(self.deadlines.by_generation.keys().copied().map(Key::Deadline))
+            .chain(self.ledger.keys().map(Key::Ledger))
             .chain(self.index.stale.keys().chain(self.index.by_offset.keys()).copied().map(Key::Indexed));
         let own = keys.map(|key| self.row(key)).filter(|row| row.value.is_some());
         own.chain(self.cursors.open.iter().flat_map(|(number, cursor)| cursor.rows(*number)))
@@ -125,6 +129,7 @@ impl StreamState {
             (Key::Deadline(generation @ 1..), Value::Deadline(deadline)) if deadline.generation == generation => {
                 return self.deadlines.insert(deadline);
             }
+            (Key::Ledger(key), Value::Ledger(value)) => return self.ledger.put(key, value),
             _ => return false,
         }
         true
@@ -237,7 +242,9 @@ impl Restored {
 
         stream.index.make_stale(stream.upgraded.map_or(0, |upgraded| upgraded.stale_below));
         for (number, rows) in of_each {
-            stream.cursors.insert(number, Cursor::from_rows(rows)?);
+            let cursor = Cursor::from_rows(rows)?;
+            stream.ledger.index(number, &cursor);
+            stream.cursors.insert(number, cursor);
         }
         Ok(stream)
     }

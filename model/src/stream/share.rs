@@ -156,7 +156,9 @@ impl Cursor {
 
     fn accept_range(&mut self, range: LeasedRange) {
         let offsets = self.owners.remove_leased(range.from, range.to);
-        self.note_accepted(offsets);
+        if !planted::is(Bug::AcceptUncounted) {
+            self.note_accepted(offsets);
+        }
     }
 
     /// The rejected messages die, and so do those of the released ones that have had all their deliveries.
@@ -174,7 +176,7 @@ impl Cursor {
         // A message without its record has no dead letter.
         let has_record = |message: &Position| around.stream.has(message.offset, around.extent);
         for message in rejected.iter().chain(&spent).filter(|message| !has_record(message)) {
-            self.owners.remove(message.id);
+            self.dropped += u64::from(self.owners.remove(message.id).is_some());
         }
         self.kill(rejected, &[], around)?;
         self.kill(&[], &spent, around)

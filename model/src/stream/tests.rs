@@ -1,6 +1,7 @@
 //! A stream and its named cursors, driven through the partition's machine: against a naive model, against their own
 //! rows and checkpoints, and at their bounds.
 
+mod accounting;
 mod deadlines;
 mod deletion;
 mod leases;

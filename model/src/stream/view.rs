@@ -301,13 +301,15 @@ impl Cursor {
 
         let passed = self.set.needed_in(0, extent.start) + (extent.start - self.first_new()).max(0) as u64;
         let passed = if stream.limits.can_lose() { passed } else { 0 };
+        let account = stream.cursor(self.name()).and_then(|(which, _)| stream.ledger.account(which));
+        let lost = account.map_or(self.progress.lost + passed, |account| account.lost);
         let counts = self.set.counts(0);
         let waiting = self.set.withheld(i64::MAX).filter(|offset| stream.has(*offset, extent)).count() as u64;
         NamedCursorView {
             name: self.identity.name.clone(),
             generation: self.identity.generation,
             rules: self.identity.rules.clone(),
-            progress: Progress { lost: self.progress.lost + passed, ..self.progress },
+            progress: Progress { lost, ..self.progress },
             unread: self.unread(extent).map(count).sum(),
             oldest: self.oldest(stream, extent),
             pending,

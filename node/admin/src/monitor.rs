@@ -1,5 +1,7 @@
 //! What needs attention, the consumers, and the history of rates and backlogs.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
@@ -14,6 +16,9 @@ use super::gathered::GatheredJson;
 use super::problem::{InQuery, Problem};
 use super::views::{ArchiveHealth, FindingView, Health};
 use super::{groups, queues, topics};
+
+/// How long a health check waits for the reports on consumers, which never decide whether the cluster is healthy.
+const CONSUMERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The topic, group or queue whose history to report. The default is the whole cluster.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -66,12 +71,33 @@ pub struct HistoryReport {
 }
 
 /// Reports whether the cluster is healthy, with advice for each finding
-#[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes and partitions", body = Health)))]
-pub async fn health(State(rooms): State<Rooms>) -> Json<Health> {
-    let (findings, archive) = tokio::join!(rooms.monitor.health(), Box::pin(rooms.archiver.status()));
-    let findings: Vec<FindingView> = findings.iter().map(FindingView::from).collect();
+#[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes, partitions, and dead or lost messages", body = Health)))]
+pub async fn health(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Health> {
+    let consumers = tokio::time::timeout(CONSUMERS_TIMEOUT, rooms.monitor.consumer_findings(&caller));
+    let (findings, archive, consumers) =
+        tokio::join!(rooms.monitor.health(), Box::pin(rooms.archiver.status()), consumers);
+    let mut findings: Vec<FindingView> = findings.iter().map(FindingView::from).collect();
+    match consumers {
+        Ok((_, backlogs)) => findings.extend(backlogs.iter().filter_map(loss_view)),
+        Err(_) => findings.push(FindingView {
+            kind: "consumers_unknown".to_owned(),
+            severity: Severity::Note,
+            node: None,
+            what: "dead and lost messages could not be counted in time".to_owned(),
+            advice: "Run `flotilla consumer ls` to see them.".to_owned(),
+        }),
+    }
+    findings.sort_by_key(|finding| finding.severity);
+
     let archive = archive.enabled.then_some(ArchiveHealth { age_seconds: archive.age_ms.map(|ms| ms / 1_000) });
     Json(Health { healthy: findings.iter().all(|finding| finding.severity != Severity::Problem), findings, archive })
+}
+
+fn loss_view(backlog: &Backlog) -> Option<FindingView> {
+    let (what, advice) = backlog.loss()?;
+    let advice = format!("{advice} {}", backlog.runbook_reference());
+    let kind = backlog.kind();
+    Some(FindingView { kind: kind.name.to_owned(), severity: kind.severity, node: None, what, advice })
 }
 
 /// Lists the current health findings

@@ -9,8 +9,8 @@ use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerStatus};
 use super::output::{UNKNOWN, known, print};
 use super::{Admin, Output, get, segment, terminal};
 
-const HEAD: [&str; 10] =
-    ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS", "DEAD"];
+const HEAD: [&str; 11] =
+    ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS", "DEAD", "LOST"];
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -47,12 +47,12 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
 
     print(options.output.output, &consumers, |consumers| {
         let rows: Vec<_> = consumers.iter().map(row).collect();
-        terminal::table(HEAD, &rows, &["VHOST", "LOG-KIND", "DEAD"])
+        terminal::table(HEAD, &rows, &["VHOST", "LOG-KIND", "DEAD", "LOST"])
     })?;
     Ok(response.warn_of_lack())
 }
 
-fn row(consumer: &ConsumerStatus) -> [String; 10] {
+fn row(consumer: &ConsumerStatus) -> [String; 11] {
     let of_log = |text: fn(&ConsumedLog) -> String| consumer.log.as_ref().map_or_else(|| "-".to_owned(), text);
     let at_least = |figure: String| if consumer.partial { format!("{figure}+{UNKNOWN}") } else { figure };
     let ephemeral = if consumer.ephemeral { ",ephemeral" } else { "" };
@@ -68,5 +68,6 @@ fn row(consumer: &ConsumerStatus) -> [String; 10] {
         if consumer.kind == ConsumerKind::KafkaGroup { "-".to_owned() } else { known(consumer.in_flight) },
         known(consumer.lag_seconds.map(|seconds| at_least(format!("{seconds:.1}")))),
         if consumer.kind.counts_dead() { known(consumer.dead) } else { "-".to_owned() },
+        if consumer.kind == ConsumerKind::Queue { "-".to_owned() } else { known(consumer.lost) },
     ]
 }

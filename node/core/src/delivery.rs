@@ -71,6 +71,7 @@
 //! 3. `proposer.rs` lets `consumer/leader/plan.rs` choose the messages, and commits the take.
 //! 4. The messages return as a `Page`. If the gateway does not send them to the client, `consumer/gateway/handover.rs`
 //!    releases them. A pull that finds nothing waits in `wait_queue/gateway.rs`, and retries.
+mod accounting;
 mod acquired;
 mod address;
 mod administration;
@@ -125,7 +126,8 @@ use crate::peer::link::Failure;
 use crate::rpc::queues::{Request, Response};
 
 pub use crate::rpc::cursors::{
-    CursorBound, CursorDeliveries, CursorFigures, CursorMessage, CursorMessageState, ReachedBound, StringsState,
+    CursorBound, CursorDeliveries, CursorFigures, CursorMessage, CursorMessageState, CursorTotals, ReachedBound,
+    StringsState,
 };
 pub use crate::rpc::streams::{
     ByteLimit, ClaimRequest, ClaimTarget, CursorStart, DeliveryNumbers, Leased, Lifetime, LoadStep, PendingQuery,

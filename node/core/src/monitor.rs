@@ -21,6 +21,7 @@ mod history;
 mod jetstream;
 mod lag;
 mod limits;
+mod losses;
 mod racks;
 mod runbook;
 mod sampler;
@@ -48,6 +49,7 @@ pub use consumers::ConsumerList;
 pub use finding::{Backlog, Finding, FindingKind, Severity, archive_age};
 pub use jetstream::{CountedConsumer, JetStreamReport, StreamStatus};
 pub use lag::{Lag, lags_by_member};
+pub use losses::Unprocessed;
 pub use survey::Survey;
 pub use transactions::HeldPartition;
 

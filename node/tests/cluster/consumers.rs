@@ -4,7 +4,7 @@ use std::time::Duration;
 use model::PartitionIndex;
 use model::stream::{Id, Leases, Rules, WantedId};
 use node::access::{Caller, Permit};
-use node::delivery::{CursorStart, NewEntry, StreamHandle, TakeRequest};
+use node::delivery::{CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy};
 use node::rooms::Rooms;
 use serde_json::{Value, json};
 
@@ -165,4 +165,31 @@ async fn counting_for_a_filter_wakes_no_log() {
 
     has(&v1, "europe", json!([0, 2, 0])).await;
     assert!(is_asleep());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_warns_of_trimmed_messages_that_match_the_filter_but_not_of_a_purge() {
+    let world = World::new(1, 1);
+    let nodes = with_records(&world).await;
+    let rooms = nodes[0].rooms();
+    let v1 = V1::of(&nodes[0]).await;
+    let jobs = redis_stream(rooms).await;
+
+    // The leader has to find the message that is older than the filter.
+    add(rooms, &jobs, "order", 1).await;
+    filtered(rooms, &jobs, "orders", "order", None).await;
+    filtered(rooms, &jobs, "refunds", "refund", None).await;
+    for (seq, subject) in (2..).zip(["click", "order", "refund"]) {
+        add(rooms, &jobs, subject, seq).await;
+    }
+    v1.until("/v1/cursors/jobs/orders", |cursor| cursor["figures"]["totals"]["received"] == 2).await;
+
+    for keep in [1, 0] {
+        let trim = TrimRequest { keep: TrimStrategy::Newest(keep), as_of: None, block: 1, limit: None };
+        rooms.queues.delivery().streams().trim(&Permit::node(jobs.clone()), trim).await.unwrap();
+    }
+    let warning = json!(["JetStream consumer orders of jobs has lost 2 messages"]);
+    let health = v1.until("/v1/health", |health| column(&health["findings"], "/what") == warning).await;
+    assert_eq!(health["healthy"], true);
+    assert_eq!(v1.get("/v1/cursors/jobs/refunds").await["figures"]["totals"]["removed"], 1);
 }

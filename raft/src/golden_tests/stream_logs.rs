@@ -64,6 +64,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-overtaken-first-batch", transactions::overtaken_first_batch),
     ("5/log-transactions", transactions::steps),
     ("5/log-transactions-with-readers", transactions::with_readers),
+    ("6/log-ledger", upgraded::ledger),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -103,6 +104,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Deadline(DeadlineCommand::Lift),
             Command::Delete(_),
             Command::TrimStep(_),
+            Command::Ledger(_),
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
             Command::Change(_, Change::Seek(_)),

@@ -4,6 +4,7 @@ use model::cursor::Once;
 use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
 use model::named::Named;
+use model::stream::{Account, LedgerCommand, LedgerHead, LedgerKey, LedgerValue};
 use model::stream::{
     Acknowledge, Acknowledgement, DeletePolicy, DeleteScope, Deletion, Replacement, ShareRules, TrimStep,
 };
@@ -125,6 +126,7 @@ fn commands() {
             Delete: delete(DeleteScope::Records(vec![AT]), DeletePolicy::KeepPending),
                 delete(pending, DeletePolicy::OnlyAcknowledged);
             TrimStep: Command::TrimStep(step);
+            Ledger: Command::Ledger(LedgerCommand::Start), Command::Ledger(LedgerCommand::Purge { before: Some(300) });
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };
@@ -234,6 +236,7 @@ fn keys() {
             Reader: Key::Reader(300);
             ReaderAt: Key::ReaderAt(300);
             Deadline: Key::Deadline(301);
+            Ledger: Key::Ledger(LedgerKey::Head), Key::Ledger(LedgerKey::Account(2)), Key::Ledger(LedgerKey::Marks(2, 300));
         });
     });
 }
@@ -275,6 +278,9 @@ fn values() {
                 Value::Owners(run, Some(Lease { due_ms: NOW + 1, first_sequence: 301, sequence: 301 }));
             Reader: Value::Reader(Box::new(Named(reader())));
             Deadline: Value::Deadline(Deadline { generation: 301, of: Expiring::Record(300), set_ms: NOW, ttl_ms: Some(60_000) });
+            Ledger: Value::Ledger(LedgerValue::Head(Named(LedgerHead::default()))),
+                Value::Ledger(LedgerValue::Account(Box::new(Named(Account::default())))),
+                Value::Ledger(LedgerValue::Marks(1 << 127 | 2));
         });
     });
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::backup_covers::BackupCovers;
 use super::clock_outvoted::ClockOutvoted;
+use super::counts_add_up::CountsAddUp;
 use super::deposed_refuses::DeposedRefuses;
 use super::quota_holds;
 use super::share_leaders::ShareLeaders;
@@ -20,6 +21,7 @@ pub struct EachTick {
     stored: StoredIsRead,
     backups: BackupCovers,
     streams: StreamsAgree,
+    counts: CountsAddUp,
     /// Its questions change the course of a run, so a schedule has to ask for them.
     deposed: Option<DeposedRefuses>,
     share_leaders: Option<ShareLeaders>,
@@ -39,6 +41,7 @@ impl EachTick {
         self.stored.look(at, views, history);
         self.backups.look(at, views, history);
         self.streams.look(at, views, history);
+        self.counts.look(at, views, history);
         quota_holds::look(at, views, history);
         if let Some(deposed) = &mut self.deposed {
             deposed.look(at, views, history);

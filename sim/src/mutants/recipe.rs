@@ -189,6 +189,7 @@ fn of_coordinators(bug: Bug) -> Option<Recipe> {
         RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
         LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
         AnybodyAcknowledges | DismissAccepts | HeldAbortedDropped => Recipe::new(&[Shares], &[]),
+        AcceptUncounted => Recipe::new(&[Shares], &[]),
         RecallCounts => Recipe::new(&[Shares], &[TRANSFERS, NEW_LEADERS]),
         _ => return None,
     };

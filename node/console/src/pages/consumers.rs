@@ -24,13 +24,15 @@ pub async fn list(request: &Request) -> Result<Page> {
     }
 
     // The lag stands beside the name, where a narrow window shows it.
-    let heads = ["Consumer", "#Lag", "#Behind", "Kind", "Reads from", "#Members", "#Waiting", "#In flight", "#Dead"];
+    let heads =
+        ["Consumer", "#Lag", "#Behind", "Kind", "Reads from", "#Members", "#Waiting", "#In flight", "#Dead", "#Lost"];
     let mut listing = Listing::new(request, "page", heads);
     let consumers = listing.page(&consumers, |it| {
         let [records, age] = Key::lag(it.lag());
         let log = it.log.as_ref().map_or(Key::Unknown, |log| Key::text(&log.name));
-        let [members, waiting, in_flight, dead] = [it.members, it.waiting, it.in_flight, it.dead].map(Key::known);
-        [Key::text(&it.name), records, age, Key::text(it.kind.key()), log, members, waiting, in_flight, dead]
+        let [members, waiting, in_flight, dead, lost] =
+            [it.members, it.waiting, it.in_flight, it.dead, it.lost].map(Key::known);
+        [Key::text(&it.name), records, age, Key::text(it.kind.key()), log, members, waiting, in_flight, dead, lost]
     });
 
     let rows =
@@ -115,5 +117,6 @@ fn counts(consumer: &ConsumerStatus) -> Markup {
         known(consumer.in_flight.map(count))
     };
     let dead = if consumer.kind.counts_dead() { known(consumer.dead.map(count)) } else { ABSENT.to_owned() };
-    numbers(&[known(consumer.members.map(count)), known(waiting), in_flight, dead])
+    let lost = if consumer.kind == ConsumerKind::Queue { ABSENT.to_owned() } else { known(consumer.lost.map(count)) };
+    numbers(&[known(consumer.members.map(count)), known(waiting), in_flight, dead, lost])
 }

@@ -57,6 +57,8 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("consumer_behind", _) => "consumers are behind",
         ("consumer_paused", _) => "consumers are paused and behind",
         ("dead_letters", _) => "queues contain dead letters",
+        ("dead_messages", _) => "consumers have dead messages",
+        ("lost_messages", _) => "consumers have lost messages",
         ("disk_quota_low", _) => "disk quotas are nearly reached",
         ("disk_quota_reached", _) => "disk quotas are reached",
         ("group_behind", Severity::Note) => "groups are behind and have no consumer",
@@ -148,6 +150,12 @@ fn backlog(backlog: &Backlog) -> Words {
             advice: "Check why the messages were dead-lettered, fix the cause, and redrive them.".to_owned(),
             link: to_queue(vhost, queue, "See why"),
         },
+        Backlog::DeadMessages { unprocessed } | Backlog::LostMessages { unprocessed } => {
+            let (what, advice) = backlog.loss().unwrap_or_default();
+            let address = consumers::address(&unprocessed.consumer, unprocessed.consumer_kind, Some(&unprocessed.log));
+            let what = sentence(&what).trim_end_matches('.').to_owned();
+            Words { what, advice: advice.to_owned(), link: button(&address, "Show consumer") }
+        }
         Backlog::Unacknowledged { vhost, queue, held_ms } => Words {
             what: format!("A message in queue {queue} has been unacknowledged for {}", duration(*held_ms)),
             advice:

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use model::GroupId;
 use parking_lot::Mutex;
 
+use super::accounting::Accounting;
 use super::consumer::advisories::AdvisoryListener;
 use super::consumer::leader::ConsumerLeader;
 use super::cursor_news::CursorNews;
@@ -51,8 +52,15 @@ impl LogComponents {
         ));
         let readers = Arc::new(ReaderLeader::new(log.clone(), index.clone(), stream.clone()));
         let share_groups = Arc::new(ShareGroupLeader::new(log.clone(), wait_queues.clone(), consumers.clone()));
-        let maintenance =
-            Maintenance::new(log.clone(), stream.clone(), consumers.clone(), readers.clone(), share_groups.clone());
+        let accounting = Accounting::new(log.clone(), index.clone());
+        let maintenance = Maintenance::new(
+            log.clone(),
+            stream.clone(),
+            consumers.clone(),
+            readers.clone(),
+            share_groups.clone(),
+            accounting,
+        );
         Self { log, index, stream, news, wait_queues, consumers, readers, share_groups, maintenance }
     }
 }

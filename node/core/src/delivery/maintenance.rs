@@ -21,6 +21,7 @@ use model::stream::{Command, ReaderRef, RetentionPolicy};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::accounting::Accounting;
 use super::consumer::leader::ConsumerLeader;
 use super::leases::millis;
 use super::proposals::Result;
@@ -81,6 +82,7 @@ pub(crate) struct Maintenance {
     consumers: Arc<ConsumerLeader>,
     readers: Arc<ReaderLeader>,
     share_groups: Arc<ShareGroupLeader>,
+    accounting: Accounting,
 }
 
 impl Maintenance {
@@ -90,8 +92,9 @@ impl Maintenance {
         consumers: Arc<ConsumerLeader>,
         readers: Arc<ReaderLeader>,
         share_groups: Arc<ShareGroupLeader>,
+        accounting: Accounting,
     ) -> Self {
-        Self { log, stream, consumers, readers, share_groups }
+        Self { log, stream, consumers, readers, share_groups, accounting }
     }
 
     /// Wakes the maintenance loop for work that no stream command signals: changed limits in the metadata image, an
@@ -157,6 +160,7 @@ impl Maintenance {
         self.share_groups.await_recall().await?;
         // An error does not end the round, because a log that rejects this command must still be trimmed.
         let until_exhausted = self.consumers.retire_exhausted().await.unwrap_or(INTERVAL_MIN);
+        let until_counted = Box::pin(self.accounting.maintain()).await.unwrap_or(INTERVAL_MIN);
         let until_resumed = self.consumers.announce_resumed()?;
         let mut pause = self.consumers.expire(self.log.wall_ms()).await?.min(millis(self.stream.trim_by_age().await?));
 
@@ -179,7 +183,9 @@ impl Maintenance {
         if limits.retention == RetentionPolicy::Interest {
             filters.trim_behind_filters().await?;
         }
-        Ok(Some(pause.min(until_exhausted).min(until_resumed).min(of_readers.unwrap_or(INTERVAL_MAX))))
+        Ok(Some(
+            pause.min(until_exhausted).min(until_counted).min(until_resumed).min(of_readers.unwrap_or(INTERVAL_MAX)),
+        ))
     }
 
     /// Returns this log's push consumers, by subset number. Named cursors form the last subset, so a reader that has

@@ -20,7 +20,7 @@ use std::time::Duration;
 use model::command::{Payload, Tag};
 use model::level::Level;
 use model::named::Named;
-use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, Reply, Rules, StreamRefusal};
+use model::stream::{Batch, Change, Command, CursorRef, LeaseVerdict, LedgerCommand, Reply, Rules, StreamRefusal};
 use tokio::time::{Instant, sleep};
 
 use super::consumer::leader::ConsumerLeader;
@@ -227,16 +227,20 @@ impl Proposer {
         if self.log.context.image.borrow().require(Level::V5).is_ok() {
             commands = commands.into_iter().map(Command::into_ranged).collect();
         }
-        let upgrades = self.log.lacks_upgrade();
-        if upgrades {
+        let requested = commands.len();
+        if self.log.lacks_ledger() {
+            commands.insert(0, Command::Ledger(LedgerCommand::Start));
+        }
+        if self.log.lacks_upgrade() {
             commands.insert(0, Command::Upgrade);
         }
+        let upgrades = commands.len() - requested;
 
         let changed: Vec<CursorRef> = commands.iter().filter_map(cursor_to_signal).collect();
         let outcome = commit(self.log.local.raft(), entry_of(commands, self.log.context.clock().now())).await;
         self.news.signal(changed);
         match outcome {
-            Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(usize::from(upgrades)).collect()),
+            Ok(model::Reply::Stream(replies)) => Some(replies.into_iter().skip(upgrades).collect()),
             outcome => {
                 let group = self.log.local.group().0;
                 tracing::debug!(target: log_targets::PROPOSER, group, ?outcome, "failed to commit stream commands");

@@ -10,6 +10,7 @@
 //!
 //! While a log has no leader with a quorum, as during a failover, its statistics are omitted or reported as unknown.
 pub(crate) mod active_consumers;
+mod discards;
 mod limits;
 pub(crate) mod named_cursors;
 mod peek;
@@ -23,6 +24,7 @@ use model::cursor::ackset::AckSet;
 use parking_lot::Mutex;
 
 use self::active_consumers::BlockedReads;
+use self::discards::Discards;
 use self::named_cursors::Times;
 use super::components::LogRegistry;
 use super::consumer::gateway::ConsumerGateway;
@@ -36,11 +38,18 @@ pub struct DeliveryReports {
     consumers: ConsumerGateway,
     times: Arc<Mutex<Times>>,
     blocked: Arc<BlockedReads>,
+    discards: Arc<Mutex<Discards>>,
 }
 
 impl DeliveryReports {
     pub(crate) fn new(context: DeliveryContext, registry: LogRegistry, consumers: ConsumerGateway) -> Self {
-        Self { context, registry, consumers, times: Arc::default(), blocked: Arc::default() }
+        Self { context, registry, consumers, times: Arc::default(), blocked: Arc::default(), discards: Arc::default() }
+    }
+
+    /// Notes which logs exist before the first sample, so that all failures in later queues count as recent.
+    pub(crate) fn start_sampling(&self) {
+        let next_log = self.context.image().next_group;
+        self.discards.lock().end_sample(next_log, std::iter::empty());
     }
 
     /// Applies `read` to a queue's cursor in the local replica, which may be stale. Returns `None` if this node has no

@@ -367,6 +367,7 @@ fn led_log() -> LedLog {
         consumers: 9,
         lag_seconds: Some(1.5),
         paused_until_ms: None,
+        totals: None,
     };
     let rules = BTreeMap::from([("pins".to_owned(), "true".to_owned())]);
     let cursor = LogCursor {
@@ -378,14 +379,14 @@ fn led_log() -> LedLog {
         deliveries: None,
         share_start: None,
     };
-    LedLog { log: GROUP, cursors: vec![cursor], queue_lag_seconds: None, usage: None }
+    LedLog { log: GROUP, cursors: vec![cursor], queue_lag_seconds: None, usage: None, losses: Default::default() }
 }
 
 /// With the fields of peer format 18.
 fn led_queue() -> LedLog {
     let figures = Some(CursorFigures { unread: 2, unfiltered: 1, ..CursorFigures::default() });
     let watcher = LogCursor { figures, has_leases: true, is_ephemeral: true, ..led_log().cursors.remove(0) };
-    LedLog { log: GROUP, cursors: vec![watcher], queue_lag_seconds: Some(2.5), usage: None }
+    LedLog { log: GROUP, cursors: vec![watcher], queue_lag_seconds: Some(2.5), usage: None, losses: Default::default() }
 }
 
 /// With the fields of peer format 18 that JetStream needs.
@@ -399,7 +400,13 @@ fn led_stream() -> LedLog {
         StreamView { start: 5, next: 9, length: 4, last: Id::ZERO, last_removed: Id::ZERO, added: 9, cursors: 1 };
     let usage =
         Usage { view, version: 1, bytes: 300, keys: Some(3), first_ms: None, last_ms: None, has_transactions: false };
-    LedLog { log: GROUP, cursors: vec![paused], queue_lag_seconds: None, usage: Some(usage) }
+    LedLog {
+        log: GROUP,
+        cursors: vec![paused],
+        queue_lag_seconds: None,
+        usage: Some(usage),
+        losses: Default::default(),
+    }
 }
 
 fn led_share() -> LedLog {

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::PartitionIndex;
-use model::command::Payload;
+use model::command::{Payload, Tag};
 use model::controller::internal::CONSUMER_OFFSETS;
+use model::level::Level;
 use model::machine::{DeadReason, Reply};
 use model::producer::Producer;
 use model::record::{BatchKind, LiveBatch};
+use model::stream::{self, LedgerCommand};
 use raft::ProposeError;
 use tokio::time::{Instant, sleep};
 use wire::kafka::Batch;
@@ -201,9 +203,19 @@ impl Log {
         if before < -1 {
             return Err(out_of_range);
         }
-        let proposed = local.raft().propose(vec![Payload::log_start(self.clock.wall_ms(), before)]);
+        let now_ms = self.clock.wall_ms();
+        let mut payloads = Vec::new();
+        // Retention moves the log start with the same entry, so an announcement keeps consumers from counting a loss.
+        if self.image().require(Level::V6).is_ok() && (before == -1 || before > bounds.log_start) {
+            let purge = stream::Command::Ledger(LedgerCommand::Purge { before: (before >= 0).then_some(before) });
+            let body = storage::codec::encode(&stream::Batch(vec![purge]));
+            payloads.push(Payload::command(Tag::StreamBatch, now_ms, body));
+        }
+        payloads.push(Payload::log_start(now_ms, before));
+
+        let proposed = local.raft().propose(payloads);
         let outcomes = tokio::time::timeout(DEADLINE, proposed).await.map_err(|_| Error::Timeout)?;
-        match outcomes.into_iter().next() {
+        match outcomes.into_iter().next_back() {
             Some(Ok(proposed)) => match proposed.reply {
                 Reply::LogStart(log_start) => Ok(log_start),
                 Reply::Dead(DeadReason::LogStartOutOfRange { .. }) => Err(out_of_range),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::lag::{Lag, lags_by_member};
-use crate::delivery::{NamedCursorReport, QueueStats};
+use crate::delivery::{CursorTotals, LogReports, NamedCursorReport, QueueStats};
 use crate::groups::{ConsumerGroup, PartitionLag};
 use crate::rpc::tools::ChartTarget;
 
@@ -65,6 +65,10 @@ pub struct ConsumerStatus {
     /// The total number of messages that a share group or named cursor has marked as dead; null for other consumers.
     #[serde(default)]
     pub dead: Option<u64>,
+    /// The total number of messages that retention deleted before they were processed. For a Kafka group, the deleted
+    /// records after its committed offsets. Null for a queue, whose messages retention never deletes.
+    #[serde(default)]
+    pub lost: Option<u64>,
     /// The age of the oldest message that is waiting or in flight, in seconds; 0 if there is none.
     pub lag_seconds: Option<f64>,
     /// Whether some messages could not be counted, so that `waiting` and `lag_seconds` may be too low or unknown.
@@ -92,6 +96,9 @@ pub(super) struct Details {
     pub(super) held_ms: Option<u64>,
     /// The messages of a queue that are not due.
     pub(super) delayed: u64,
+    /// The dead and the lost messages that health warns about.
+    pub(super) recently_dead: u64,
+    pub(super) recently_lost: u64,
 }
 
 /// Sums over a consumer's partitions, whose growth gives its rates.
@@ -178,6 +185,7 @@ impl ConsumerStatus {
             waiting: None,
             in_flight: None,
             dead: None,
+            lost: None,
             lag_seconds: None,
             partial: true,
             ephemeral: false,
@@ -195,7 +203,7 @@ impl ConsumerStatus {
     }
 
     /// A row for each topic that the group reads, or one without a log.
-    pub(super) fn of_group(image: &Image, group: &ConsumerGroup) -> Vec<Self> {
+    pub(super) fn of_group(image: &Image, group: &ConsumerGroup, logs: &LogReports) -> Vec<Self> {
         let slowest = lags_by_member(group).into_iter().filter(|(_, lag)| lag.is_slow()).max_by_key(|(_, lag)| *lag);
         let kind = if group.is_share() { ConsumerKind::ShareGroup } else { ConsumerKind::KafkaGroup };
         let row = |partitions: &[PartitionLag]| {
@@ -214,7 +222,12 @@ impl ConsumerStatus {
         let mut rows = Vec::new();
         for partitions in group.partitions.chunk_by(|one, other| one.topic == other.topic) {
             if let Some(topic) = image.topic(&partitions[0].topic) {
-                rows.push(row(partitions).reading(image, topic, None));
+                let mut status = row(partitions).reading(image, topic, None);
+                if kind == ConsumerKind::KafkaGroup {
+                    status.lost = expired_unread(topic, partitions, logs);
+                    status.details.recently_lost = status.lost.unwrap_or(0);
+                }
+                rows.push(status);
             }
         }
         if rows.is_empty() {
@@ -231,6 +244,10 @@ impl ConsumerStatus {
         self.waiting = self.waiting.map(|unfinished| unfinished.saturating_sub(in_flight));
         self.in_flight = at_least(in_flight, self.partial);
         self.dead = at_least(figures().map(|figures| figures.dead).sum(), self.partial);
+        self.lost = at_least(figures().map(|figures| figures.lost).sum(), self.partial);
+        for totals in figures().filter_map(|figures| figures.totals) {
+            self.details.add_recent(totals);
+        }
     }
 
     /// `None` if the queue has been deleted.
@@ -277,10 +294,19 @@ impl ConsumerStatus {
             row.waiting = at_least(figures.unread.saturating_sub(figures.unfiltered), row.partial);
             row.in_flight = Some(figures.in_flight());
             row.dead = Some(figures.dead);
+            row.lost = Some(figures.lost);
+            row.details.add_recent(figures.totals.unwrap_or_default());
             row.lag_seconds = figures.lag_seconds;
             row.paused_until_ms = figures.paused_until_ms;
         }
         Some(row)
+    }
+}
+
+impl Details {
+    fn add_recent(&mut self, totals: CursorTotals) {
+        self.recently_dead += totals.recently_dead;
+        self.recently_lost += totals.recently_lost;
     }
 }
 
@@ -294,6 +320,20 @@ impl Totals {
         }
         Some(sum)
     }
+}
+
+/// Counts the records after a Kafka group's committed offsets that retention has deleted.
+fn expired_unread(topic: &Topic, partitions: &[PartitionLag], logs: &LogReports) -> Option<u64> {
+    let mut lost = 0;
+    let mut is_partial = false;
+    for row in partitions {
+        let Some(committed) = row.committed.filter(|offset| *offset >= 0) else { continue };
+        match topic.partitions.get(row.partition as usize).and_then(|placed| logs.losses.get(&placed.group)) {
+            Some(losses) => lost += (losses.expired.end - committed.max(losses.expired.start)).max(0).unsigned_abs(),
+            None => is_partial = true,
+        }
+    }
+    at_least(lost, is_partial)
 }
 
 /// A lower bound of zero says nothing.

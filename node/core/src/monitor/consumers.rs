@@ -115,10 +115,13 @@ impl Monitor {
         logs: &LogReports,
     ) -> Vec<ConsumerStatus> {
         let image = self.image();
-        let mut rows: Vec<ConsumerStatus> = groups.flat_map(|group| ConsumerStatus::of_group(&image, group)).collect();
+        let mut rows: Vec<ConsumerStatus> =
+            groups.flat_map(|group| ConsumerStatus::of_group(&image, group, logs)).collect();
         for (queue, stats) in queues {
             let lag_seconds = logs.queue_lags.get(&queue.partition_group).copied();
-            rows.extend(ConsumerStatus::of_queue(&image, queue, *stats, lag_seconds));
+            let Some(mut row) = ConsumerStatus::of_queue(&image, queue, *stats, lag_seconds) else { continue };
+            row.details.recently_dead = logs.losses.get(&queue.partition_group).map_or(0, |losses| losses.discarded);
+            rows.push(row);
         }
 
         let mut shares = BTreeMap::<(&str, &str), Vec<&NamedCursorReport>>::new();

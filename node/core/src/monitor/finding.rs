@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use super::bounds;
 use super::consumer::{ConsumedLog, ConsumerKind};
 use super::lag::Lag;
+use super::losses::{self, Unprocessed};
 use super::transactions::HeldPartition;
 use crate::cluster::{Difference, NodeFault, RAISE_REPLICAS, some_topics, two_replicas_warning};
 use crate::config::units::{rounded_bytes, rounded_duration};
@@ -448,13 +449,31 @@ pub enum Backlog {
     ConsumerBehind { consumer: String, consumer_kind: ConsumerKind, log: ConsumedLog, lag: Lag, members: u64 },
     /// The lag of a paused JetStream consumer is at least a minute. The pause ends at `until_ms`, in ms since 1970.
     ConsumerPaused { consumer: String, log: ConsumedLog, lag: Lag, until_ms: i64 },
+    /// Messages of a named cursor or a share group have died within the last hour, or a queue without a dead-letter
+    /// exchange has discarded failed messages.
+    DeadMessages { unprocessed: Unprocessed },
+    /// Retention has deleted unprocessed messages of a named cursor or a share group within the last hour, or records
+    /// after a Kafka group's committed offsets.
+    LostMessages { unprocessed: Unprocessed },
 }
 
 impl Backlog {
+    /// The description and the advice of a finding about dead or lost messages, which the cluster's health includes.
+    pub fn loss(&self) -> Option<(String, &'static str)> {
+        match self {
+            Self::DeadLetters { vhost, queue, messages } => Some(losses::dead_letters(vhost, queue, *messages)),
+            Self::DeadMessages { unprocessed } => Some(unprocessed.as_dead()),
+            Self::LostMessages { unprocessed } => Some(unprocessed.as_lost()),
+            _ => None,
+        }
+    }
+
     /// A consumer without members is only a note: it may be idle by design.
     pub fn kind(&self) -> FindingKind {
         match self {
             Self::DeadLetters { .. } => warning("dead_letters"),
+            Self::DeadMessages { .. } => warning("dead_messages"),
+            Self::LostMessages { .. } => warning("lost_messages"),
             Self::GroupBehind { slowest: Some(_), .. } => warning("group_behind"),
             Self::Unacknowledged { .. } => warning("unacknowledged"),
             Self::GroupBehind { slowest: None, .. } => FindingKind { name: "group_behind", severity: Severity::Note },

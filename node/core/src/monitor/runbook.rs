@@ -45,6 +45,8 @@ impl Backlog {
         reference(match self {
             Self::GroupBehind { .. } | Self::ConsumerBehind { .. } => "#consumer-lag-is-growing",
             Self::DeadLetters { .. } => "#messages-are-being-dead-lettered",
+            Self::DeadMessages { .. } => "#a-consumer-has-dead-messages",
+            Self::LostMessages { .. } => "#messages-were-deleted-before-a-consumer-read-them",
             Self::Unacknowledged { .. } => "#a-message-stays-unacknowledged",
             Self::Unconsumed { .. } => "#a-queue-backlog-is-growing",
             Self::ConsumerPaused { .. } => "#redis-consumer-groups-and-jetstream-consumers",

@@ -118,6 +118,7 @@ impl Monitor {
     pub async fn keep_history(self) {
         let _stopping = self.membership().wait_for(|membership| *membership == Membership::Member).await.is_err();
         let mut before = Counters { next_log: Some(self.image().next_group), ..Counters::default() };
+        self.queues.delivery().reports().start_sampling();
         let mut sampled = Instant::now();
         loop {
             let steps = 1 + (before.ends.len() + before.positions) / COUNTERS_PER_STEP;

@@ -1,4 +1,4 @@
-//! All that needs attention now: the cluster's health, consumers that are behind, and dead letters. Only reads.
+//! All that needs attention now: the cluster's health, slow consumers, and dead or lost messages. Only reads.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +10,7 @@ use super::consumer::{ConsumerKind, ConsumerStatus};
 use super::consumers::ConsumerList;
 use super::finding::{Backlog, Finding};
 use super::lag::{Lag, SLOW_MS};
+use super::losses::Unprocessed;
 use crate::access::Caller;
 use crate::cluster::NodeReport;
 use crate::rpc::tools::ChartTarget;
@@ -27,12 +28,19 @@ impl Monitor {
     /// Covers the consumers that the caller may see.
     pub fn survey<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Survey> {
         Box::pin(async move {
-            let ((nodes, findings), consumers, routes) =
-                tokio::join!(self.nodes_and_health(), self.consumers(caller, None), self.queues.dead_letter_routes());
+            let ((nodes, findings), (consumers, backlogs)) =
+                tokio::join!(self.nodes_and_health(), self.consumer_findings(caller));
+            Survey { nodes, consumers, findings, backlogs }
+        })
+    }
 
+    /// Returns the consumers that the caller may see, and the findings about them.
+    pub fn consumer_findings<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, (ConsumerList, Vec<Backlog>)> {
+        Box::pin(async move {
+            let (consumers, routes) = tokio::join!(self.consumers(caller, None), self.queues.dead_letter_routes());
             let dead_letter_queues: BTreeSet<_> = routes.iter().map(|route| ChartTarget::Queue(route.target)).collect();
             let backlogs = backlogs(&consumers.rows, &dead_letter_queues);
-            Survey { nodes, consumers, findings, backlogs }
+            (consumers, backlogs)
         })
     }
 }
@@ -42,6 +50,12 @@ fn backlogs(consumers: &[ConsumerStatus], dead_letter_queues: &BTreeSet<ChartTar
     // A group has one finding for all of its topics.
     let mut groups = BTreeMap::<&str, (Lag, &ConsumerStatus)>::new();
     for consumer in consumers.iter().filter(|consumer| !consumer.ephemeral) {
+        if let Some(unprocessed) = Unprocessed::of(consumer, consumer.details.recently_dead) {
+            backlogs.push(Backlog::DeadMessages { unprocessed });
+        }
+        if let Some(unprocessed) = Unprocessed::of(consumer, consumer.details.recently_lost) {
+            backlogs.push(Backlog::LostMessages { unprocessed });
+        }
         match consumer.kind {
             ConsumerKind::KafkaGroup => {
                 let (lag, _) = groups.entry(&consumer.name).or_insert((Lag::default(), consumer));

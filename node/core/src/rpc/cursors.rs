@@ -2,6 +2,7 @@
 //! `model::named::Report`. A cursor *with leases* redelivers unacknowledged messages after a timeout, as JetStream
 //! consumers and Kafka share groups do.
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use model::named::is_default;
 use model::stream::{LeasesView, Usage};
@@ -42,6 +43,18 @@ pub struct LedLog {
     /// The size of a stream that counts its bytes, without the timestamps of its records. Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub usage: Option<Usage>,
+    /// Requires peer format 19.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub losses: LogLosses,
+}
+
+/// What a log's leader knows about the losses of consumers that have no named cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogLosses {
+    /// The offsets that retention has deleted since the last purge and the last transaction marker.
+    pub expired: Range<i64>,
+    /// The failed messages that the log's queue has discarded recently, because it has no dead-letter exchange.
+    pub discarded: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -85,7 +98,7 @@ pub struct CursorFigures {
     pub pending: u64,
     /// The number of pending messages whose record has been deleted from the log.
     pub pending_without_record: u64,
-    /// The total number of messages that retention or a trim deleted before they were delivered.
+    /// The total number of messages that retention or a trim deleted before they were processed.
     pub lost: u64,
     /// The number of times that a message has reached the delivery limit.
     pub dead: u64,
@@ -103,6 +116,27 @@ pub struct CursorFigures {
     /// When the pause of a JetStream consumer ends, in ms since 1970. Absent unless it is paused.
     #[serde(default, skip_serializing_if = "is_default")]
     pub paused_until_ms: Option<i64>,
+    /// What became of the cursor's other messages. Absent below storage level 6, and for a consumer that acknowledges
+    /// nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub totals: Option<CursorTotals>,
+}
+
+/// The message counts of a named cursor since its creation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CursorTotals {
+    /// The number of messages for this cursor. A message counts again when a seek or a redrive repeats it.
+    pub received: u64,
+    /// The number of acknowledged messages.
+    pub acknowledged: u64,
+    /// The number of messages that the cursor has skipped, for example in a seek.
+    pub skipped: u64,
+    /// The number of unfinished messages that were deleted on purpose, for example in a purge.
+    pub removed: u64,
+    /// The number of dead messages that health currently warns about.
+    pub recently_dead: u64,
+    /// The number of lost messages that health currently warns about.
+    pub recently_lost: u64,
 }
 
 impl CursorFigures {

@@ -10,7 +10,7 @@ use model::stream::{
     Change, Command, Contents, Delivered, Discard, Head, Id, Key, Leases, Outline, Reader, ReaderCommand,
     RetentionPolicy, Row, Rules, StreamLimits, Value,
 };
-use model::stream::{DeletePolicy, DeleteScope, Deletion, TrimStep};
+use model::stream::{DeletePolicy, DeleteScope, Deletion, LedgerCommand, TrimStep};
 
 use super::appends::put;
 use super::cursors::open;
@@ -196,4 +196,19 @@ pub(super) fn filtered_losses(log: &mut Log<'_>) {
     log.commands([Command::Trim { before: 2 }]);
     log.apply(Payload::log_start(log.now_ms, 3));
     log.commands([Command::Evict(Ranges::of([(3, 5)]))]);
+}
+
+/// The ledger counts only matching messages, and tells a purge from retention.
+pub(super) fn ledger(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade, Command::Ledger(LedgerCommand::Start)]);
+    log.set_limits(StreamLimits { messages: Some(5), ..StreamLimits::default() });
+    log.apply(Payload::append(log.now_ms, vec![keyed_batch(&["order.0"], log.now_ms)]));
+    log.open("all", Rules::default());
+    let cursor = log.open("orders", filtered(&["order.*"], None));
+    log.commands([Command::Ledger(LedgerCommand::Mark { cursor, version: 0, offsets: Ranges::of([(0, 1)]) })]);
+
+    let batch = keyed_batch(&["click", "order.1", "click", "order.2", "click", "order.3"], log.now_ms);
+    log.apply(Payload::append(log.now_ms, vec![batch]));
+    log.commands([Command::Ledger(LedgerCommand::Purge { before: Some(3) }), Command::Trim { before: 3 }]);
+    log.commands([Command::Evict(Ranges::of([(4, 6)]))]);
 }

@@ -108,6 +108,7 @@ impl Windows {
             | Command::Open { .. }
             | Command::Keep(_)
             | Command::Upgrade
+            | Command::Ledger(_)
             | Command::Evict(_)
             | Command::BeginLoad(_)
             | Command::EndLoad(_)

@@ -10,7 +10,7 @@ use model::controller::security::Operation;
 use model::controller::{Image, Topic};
 use model::level::Level;
 use model::partition::PartitionMachine;
-use model::stream::{Cursor, Leases, NamedCursorView, Position, ReaderRef, Usage};
+use model::stream::{Cursor, Leases, MessageCounts, NamedCursorView, Position, ReaderRef, Usage};
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use crate::delivery::served_log::extent_of;
 use crate::delivery::{NamedCursor, StreamHandle};
 use crate::peer::refusal::RemoteError;
 use crate::router::LocalPartition;
-use crate::rpc::cursors::{CursorDeliveries, CursorFigures, LedLog, LogCursor, Selection};
+use crate::rpc::cursors::{CursorDeliveries, CursorFigures, CursorTotals, LedLog, LogCursor, LogLosses, Selection};
 use crate::rpc::requests::NamedCursors;
 
 /// How long one report may spend reading message timestamps from logs. Timestamps are cached, so the next report
@@ -39,7 +39,7 @@ const DELAYED_MAX: u64 = 20_000;
 /// about half of this size.
 const RESPONSE_BYTES_MAX: usize = 96 << 20;
 /// The size allowed for one cursor's JSON, excluding its name and the values of its settings.
-const CURSOR_BYTES: usize = 800;
+const CURSOR_BYTES: usize = 1_050;
 /// The maximum number of bytes to which JSON escaping expands one byte of a string.
 const ESCAPED_BYTES: usize = 6;
 
@@ -84,6 +84,7 @@ pub struct LogReports {
     pub queue_lags: BTreeMap<GroupId, f64>,
     /// The storage usage of each stream that tracks its size in bytes.
     pub usages: BTreeMap<GroupId, Usage>,
+    pub(crate) losses: BTreeMap<GroupId, LogLosses>,
     /// An explanation for the user if `cursors` may be incomplete.
     pub lacks: Option<String>,
 }
@@ -125,6 +126,7 @@ impl DeliveryReports {
         let responses: Vec<LedLog> = responses.into_iter().flatten().collect();
         let queue_lags = queue_lags(&responses);
         let usages = usages(&responses);
+        let losses = losses(&responses);
         let mut led: BTreeMap<GroupId, _> = responses.into_iter().map(|led| (led.log, led.cursors)).collect();
 
         let topics = image.visible_topics().filter(|it| !it.is_internal() && of.topic.is_none_or(|id| id == it.id));
@@ -141,7 +143,7 @@ impl DeliveryReports {
         }
 
         let lacks = format!("cursors may be missing: no leader responded for {silent} of {} partitions", logs.len());
-        LogReports { cursors: rows, queue_lags, usages, lacks: (silent > 0).then_some(lacks) }
+        LogReports { cursors: rows, queue_lags, usages, losses, lacks: (silent > 0).then_some(lacks) }
     }
 
     /// Requests the report on one cursor from its log's leader. Returns `None` if the cursor does not exist.
@@ -156,12 +158,17 @@ impl DeliveryReports {
 
     /// Reports on the logs that this node leads, so that each cursor appears once among the reports of all nodes.
     pub async fn reports_here(&self, depth: ReportDepth) -> LogReports {
+        let next_log = self.context.image().next_group;
         let logs = self.read_logs(&Selection::default(), depth).await;
+        if depth == ReportDepth::Counts {
+            self.discards.lock().end_sample(next_log, logs.iter().map(|led| led.log));
+        }
         let image = self.context.image();
         let queue_lags = queue_lags(&logs);
         let usages = usages(&logs);
+        let losses = losses(&logs);
         let cursors = logs.into_iter().flat_map(|led| reports(&image, led.log, led.cursors, |_| true)).collect();
-        LogReports { cursors, queue_lags, usages, lacks: None }
+        LogReports { cursors, queue_lags, usages, losses, lacks: None }
     }
 
     /// Returns, for each log, its topic and the number of records that this node has delivered by stream reads, readers
@@ -202,13 +209,15 @@ impl DeliveryReports {
                     let figures = self.read_figures(local, &view, &mut reading).await;
                     let paused_until_ms =
                         view.rules.leases.as_ref().and_then(|it| it.pause_at(self.context.clock().wall_ms()));
-                    cursor.figures = Some(CursorFigures { paused_until_ms, ..figures });
+                    let totals = local.raft().partition(|machine| totals(machine, &view.name, now_ms)).flatten();
+                    cursor.figures = Some(CursorFigures { paused_until_ms, totals, ..figures });
                     cursor.deliveries = self.deliveries(local, &view);
                 }
                 cursors.push(cursor);
             }
             let queue_lag_seconds = if has_ages { self.queue_lag(local, &mut reading).await } else { None };
-            logs.push(LedLog { log: local.group(), cursors, queue_lag_seconds, usage: usage(local) });
+            let losses = self.log_losses(local, now_ms);
+            logs.push(LedLog { log: local.group(), cursors, queue_lag_seconds, usage: usage(local), losses });
         }
 
         // Only a report on all logs replaces the cache, which evicts the timestamps that no cursor needs anymore.
@@ -216,6 +225,17 @@ impl DeliveryReports {
             *self.times.lock() = reading.times;
         }
         logs
+    }
+
+    fn log_losses(&self, local: &LocalPartition, now_ms: i64) -> LogLosses {
+        let log = local.group();
+        let discarded = self.read_cursor(log, |queue| self.discards.lock().observe(log, queue, now_ms)).unwrap_or(0);
+        let expired = local.raft().partition(|machine| {
+            machine.markers_end().max(machine.stream().ledger.head().purged_below)..machine.log_start()
+        });
+        // Below storage level 6, a purge cannot be told from retention.
+        let expired = expired.filter(|offsets| !offsets.is_empty() && self.context.image().require(Level::V6).is_ok());
+        LogLosses { expired: expired.unwrap_or_default(), discarded }
     }
 
     fn deliveries(&self, local: &LocalPartition, view: &NamedCursorView) -> Option<CursorDeliveries> {
@@ -345,6 +365,21 @@ fn queue_lags(logs: &[LedLog]) -> BTreeMap<GroupId, f64> {
     logs.iter().filter_map(|led| Some((led.log, led.queue_lag_seconds?))).collect()
 }
 
+fn losses(logs: &[LedLog]) -> BTreeMap<GroupId, LogLosses> {
+    logs.iter().map(|led| (led.log, led.losses.clone())).collect()
+}
+
+fn totals(machine: &PartitionMachine, name: &str, now_ms: i64) -> Option<CursorTotals> {
+    let stream = machine.stream();
+    let (which, _) = stream.cursor(name)?;
+    let account = stream.ledger.account(which)?;
+    let MessageCounts { received, acknowledged, skipped, removed, .. } =
+        MessageCounts::of(stream, which, machine.extent())?;
+    let recently_dead = account.recently_dead.at(now_ms);
+    let recently_lost = account.recently_lost.at(now_ms);
+    Some(CursorTotals { received, acknowledged, skipped, removed, recently_dead, recently_lost })
+}
+
 fn usages(logs: &[LedLog]) -> BTreeMap<GroupId, Usage> {
     logs.iter().filter_map(|led| Some((led.log, led.usage?))).collect()
 }
@@ -428,6 +463,7 @@ pub(crate) fn figures(view: &NamedCursorView) -> CursorFigures {
         consumers: view.consumers as u64,
         lag_seconds: None,
         paused_until_ms: None,
+        totals: None,
     }
 }
 

@@ -17,6 +17,13 @@ impl ServedLog {
             && self.context.image.borrow().require(Level::V5).is_ok()
     }
 
+    /// Returns whether the cluster has storage level 6 but this log's ledger is not started (ADR 050). If so, the next
+    /// entry of stream commands starts it.
+    pub(crate) fn lacks_ledger(&self) -> bool {
+        self.machine(|machine| machine.stream().ledger.head().is_started) == Ok(false)
+            && self.context.image.borrow().require(Level::V6).is_ok()
+    }
+
     /// Returns whether the leader must commit the upgrade even without other commands. Only a log with stream state or
     /// named cursors needs such an entry; a plain queue or topic does not.
     pub(crate) fn awaits_upgrade(&self) -> bool {
@@ -27,7 +34,9 @@ impl ServedLog {
     /// Returns whether the leader must commit an entry without waiting for client traffic, either to upgrade the log or
     /// to continue a deletion that was too large for one entry.
     pub(crate) fn needs_entry(&self) -> bool {
-        self.awaits_upgrade() || self.machine(|machine| machine.stream().has_leftovers()) == Ok(true)
+        let awaits_ledger =
+            self.machine(|machine| machine.stream().cursor_count() > 0) == Ok(true) && self.lacks_ledger();
+        self.awaits_upgrade() || awaits_ledger || self.machine(|machine| machine.stream().has_leftovers()) == Ok(true)
     }
 
     /// Commits entries until the log is upgraded and no large deletion is unfinished. Applying any entry advances such

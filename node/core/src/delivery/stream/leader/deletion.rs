@@ -5,7 +5,7 @@
 use model::controller::topology::LogOperation;
 use model::cursor::ackset::Ranges;
 use model::partition::PartitionMachine;
-use model::stream::{Command, CursorRef, DeletePolicy, DeleteScope, Deletion, Id, TrimStep};
+use model::stream::{Command, CursorRef, DeletePolicy, DeleteScope, Deletion, Id, LedgerCommand, TrimStep};
 
 use super::StreamLeader;
 use crate::delivery::page::PAGE_MAX;
@@ -42,6 +42,9 @@ impl StreamLeader {
         if before <= extent.start && self.log.context.image.borrow().allows(&self.log.queue, LogOperation::GovernTopic)
         {
             return Ok(Outcome::Changed(0));
+        }
+        if self.log.machine(|machine| is_purge(machine, trim.keep))? {
+            self.log.proposals.run(Command::Ledger(LedgerCommand::Purge { before: Some(before) })).await?;
         }
         self.log.change(Command::Trim { before }).await
     }
@@ -84,4 +87,13 @@ impl StreamLeader {
         let plan = self.log.machine(|machine| machine.stream().plan_trim(&whole, limit, machine.extent()))??;
         Ok(Outcome::TrimPlan(plan))
     }
+}
+
+/// Returns whether the ledger must count a client's trim as a deletion on purpose. A Redis stream has no limits of its
+/// own, so there a trim is the retention, unless it asks for an empty stream.
+fn is_purge(machine: &PartitionMachine, keep: TrimStrategy) -> bool {
+    let stream = machine.stream();
+    let can_trim = stream.has_head() && !stream.limits().is_sealed;
+    let is_intended = stream.limits().version > 0 || matches!(keep, TrimStrategy::Newest(0));
+    stream.ledger.head().is_started && can_trim && is_intended
 }
