@@ -178,7 +178,7 @@ fn retention_spares_what_is_pinned_and_counts_what_it_takes() {
     sh.says("flotilla cluster health", "cursor slow of dying-0 has 1 dead message");
     assert!(page(&sh, 0, "/").contains("slow of plain-0 has lost 4 messages"));
     sh.out("flotilla cursor seek plain slow --to latest");
-    assert!(!page(&sh, 0, "/v1/findings").contains("lost_messages"));
+    assert!(!page(&sh, 0, "/v1/health").contains("slow of plain-0"));
 
     sh.out("flotilla cursor set pinned slow pins=; flotilla cursor set dying slow dead.letter.topic=");
     has(&sh, "pinned slow", &[("lost", 4)]);

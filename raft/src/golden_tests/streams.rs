@@ -236,7 +236,8 @@ fn keys() {
             Reader: Key::Reader(300);
             ReaderAt: Key::ReaderAt(300);
             Deadline: Key::Deadline(301);
-            Ledger: Key::Ledger(LedgerKey::Head), Key::Ledger(LedgerKey::Account(2)), Key::Ledger(LedgerKey::Marks(2, 300));
+            Ledger: Key::Ledger(LedgerKey::Head), Key::Ledger(LedgerKey::Account(2)),
+                Key::Ledger(LedgerKey::Marks(2, 300));
         });
     });
 }
