@@ -16,6 +16,7 @@ use model::stream::{Command, Cursor, CursorRef, LeaseVerdict, LedgerCommand, Rec
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::cursor_news::CursorNews;
 use super::page::PAGE_MAX;
 use super::proposals::Result;
 use super::served_log::ServedLog;
@@ -29,6 +30,7 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Accounting {
     log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
+    news: Arc<CursorNews>,
     /// For each cursor and version of its account, the offset below which all waiting messages are marked.
     searched: Mutex<BTreeMap<(CursorRef, u64), i64>>,
 }
@@ -41,13 +43,14 @@ struct Search {
 }
 
 impl Accounting {
-    pub(crate) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>) -> Self {
-        Self { log, index, searched: Mutex::default() }
+    pub(crate) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>, news: Arc<CursorNews>) -> Self {
+        Self { log, index, news, searched: Mutex::default() }
     }
 
     /// Does a bounded part of the work. Returns the delay until the next call is due if the log does not change.
     pub(crate) async fn maintain(&self) -> Result<Duration> {
         let delay = self.retire_deleted().await?;
+        Box::pin(self.news.catch_up()).await;
         let searches = self.log.machine(|machine| self.searches(machine))?;
         let until = Instant::now() + SEARCH_TIMEOUT;
         for search in &searches {
@@ -96,6 +99,7 @@ impl Accounting {
             if start < next
                 && stream.ledger.can_mark(which)
                 && let Some((first, _)) = cursor.unread(Extent { start, next }).next()
+                && self.news.next_candidate(which, cursor.filter(), first) < next
             {
                 searches.push(Search { which, version: account.version, span: first..next });
             }

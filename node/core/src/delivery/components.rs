@@ -52,7 +52,7 @@ impl LogComponents {
         ));
         let readers = Arc::new(ReaderLeader::new(log.clone(), index.clone(), stream.clone()));
         let share_groups = Arc::new(ShareGroupLeader::new(log.clone(), wait_queues.clone(), consumers.clone()));
-        let accounting = Accounting::new(log.clone(), index.clone());
+        let accounting = Accounting::new(log.clone(), index.clone(), news.clone());
         let maintenance = Maintenance::new(
             log.clone(),
             stream.clone(),

@@ -36,8 +36,9 @@ pub(crate) struct CursorFilters {
     /// Shared by the changes of filters until they commit, and held exclusively while skips are checked and queued. A
     /// skip for an old filter that commits after the change would drop messages that the new filter matches.
     changes: RwLock<()>,
-    /// Locked until the skips of idle cursors commit, so that concurrent callers do not queue them again.
-    swept: tokio::sync::Mutex<Option<idle::Sweep>>,
+    /// When all idle cursors were last advanced. Locked until their skips commit, so that concurrent callers do not
+    /// queue the same skips.
+    swept: tokio::sync::Mutex<Option<Instant>>,
     /// Each cursor's filter position: all unread messages below this offset are known to match.
     filtered: Mutex<BTreeMap<CursorRef, i64>>,
     /// For each cursor, the matches that reports have counted beyond the filter position.

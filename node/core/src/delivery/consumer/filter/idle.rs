@@ -12,22 +12,12 @@ use model::stream::{Change, Command, CursorRef, RetentionPolicy};
 use tokio::time::Instant;
 
 use super::CursorFilters;
-use crate::delivery::leases::millis;
 use crate::delivery::page::PAGE_MAX;
 use crate::delivery::proposals::Result;
 
 /// Up to this many skips are cheap enough for every maintenance round.
 const PROMPT_SKIPS_MAX: usize = 16;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// The minimum number of sweeps while a record travels from the end of a limited stream to its start.
-const SWEEPS_PER_TURNOVER: u32 = 4;
-
-/// When all idle cursors were last advanced, and where the log ended at that time.
-#[derive(Clone, Copy)]
-pub(super) struct Sweep {
-    at: Instant,
-    end: i64,
-}
 
 pub(crate) struct IdleCursors {
     pub(crate) cursors: BTreeSet<CursorRef>,
@@ -65,8 +55,7 @@ impl CursorFilters {
             skips.retain(|skip| skip.pins);
             idle.until_due = Some(delay);
         } else {
-            let end = self.log.machine(PartitionMachine::last_stable_offset)?;
-            *swept = Some(Sweep { at: Instant::now(), end });
+            *swept = Some(Instant::now());
         }
 
         // Interest retention is cheapest if cursors skip in the order of their numbers.
@@ -109,17 +98,12 @@ impl CursorFilters {
     }
 }
 
-/// Returns the time until the next sweep. Cursors should pass a record before a limit of the stream deletes it.
-fn until_sweep(last: Sweep, machine: &PartitionMachine) -> Duration {
-    let limits = machine.stream().limits();
-    let usage = machine.stream().usage(machine.stable_extent());
-    let records = usage.view.next.abs_diff(last.end);
-    let bytes = records.saturating_mul(usage.bytes / usage.view.length.max(1));
-    let nears = |added: u64, max: Option<u64>| max.is_some_and(|max| added >= max / u64::from(SWEEPS_PER_TURNOVER));
-    if limits.retention == RetentionPolicy::Interest || nears(records, limits.messages) || nears(bytes, limits.bytes) {
+/// Returns the time until the next sweep, given the time of the last one.
+fn until_sweep(last: Instant, machine: &PartitionMachine) -> Duration {
+    let stream = machine.stream();
+    // Without a ledger, a cursor counts every record that is deleted before its skip as lost.
+    if stream.limits().retention == RetentionPolicy::Interest || !stream.ledger.head().is_started {
         return Duration::ZERO;
     }
-
-    let by_age = limits.age_ms.map_or(Duration::MAX, |age_ms| millis(age_ms) / SWEEPS_PER_TURNOVER);
-    SWEEP_INTERVAL.min(by_age).saturating_sub(last.at.elapsed())
+    SWEEP_INTERVAL.saturating_sub(last.elapsed())
 }
