@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::machine::AppendError;
 use model::record::{BatchFacts, LiveBatch};
-use wire::kafka::batch::{Batch, BatchError, Record};
+use wire::kafka::batch::{Batch, Header, Headers};
 
 use super::Log;
 use super::read::bounds;
@@ -13,6 +13,9 @@ use super::types::{AppendRequest, AppendResult, Step};
 use crate::base::{Error, PartitionRef};
 use crate::message::BATCH_BYTES_MAX;
 use crate::router::LocalPartition;
+
+/// The headers of W3C Trace Context, which may describe the attempt instead of the record.
+const TRACE_HEADERS: [&[u8]; 2] = [b"traceparent", b"tracestate"];
 
 /// As [`Log::try_append`], for a Kafka batch outside a transaction. A duplicate whose records differ from the original
 /// is rejected as out of order. kafkajs sends such a batch after a `send()` has failed.
@@ -40,7 +43,8 @@ async fn check_retry(log: &Log, partition: PartitionRef, mut batch: Bytes, offse
     let batch = Batch::take(&mut batch).map_err(|_| Error::Rejected(AppendError::InvalidRecord))?;
     let local = log.led(partition, None)?;
     let Some(stored) = log.stored_batch(&local, offset).await? else { return Ok(()) };
-    if stored.header().record_count != batch.header().record_count || have_same_records(&stored, &batch) {
+    let is_compacted = stored.header().record_count != batch.header().record_count;
+    if is_compacted || have_same_records(&stored, &batch, are_compatible) {
         return Ok(());
     }
 
@@ -78,7 +82,7 @@ impl Log {
         }
 
         let stored = self.stored_batch(&local, offset).await?;
-        Ok(stored.is_some_and(|stored| have_same_records(&stored, &batch)))
+        Ok(stored.is_some_and(|stored| have_same_records(&stored, &batch, are_identical)))
     }
 
     /// The batch that begins at `offset`, unless it has been deleted.
@@ -101,16 +105,31 @@ impl Log {
 
 /// Compares keys, values and headers. The timestamps of a retry may differ: kafkajs sets them again for each attempt,
 /// and so does the leader of a topic with `LogAppendTime`.
-fn have_same_records(one: &Batch, other: &Batch) -> bool {
+fn have_same_records(one: &Batch, other: &Batch, same_headers: fn(Headers, Headers) -> bool) -> bool {
     if one.body() == other.body() {
         return true;
     }
 
-    let content = |record: Result<Record, BatchError>| record.map(|record| (record.key, record.value, record.headers));
-    match (one.records(BATCH_BYTES_MAX), other.records(BATCH_BYTES_MAX)) {
-        (Ok(one), Ok(other)) => one.map(content).eq(other.map(content)),
-        _ => false,
-    }
+    let (Ok(ones), Ok(others)) = (one.records(BATCH_BYTES_MAX), other.records(BATCH_BYTES_MAX)) else { return false };
+    one.header().record_count == other.header().record_count
+        && ones.zip(others).all(|pair| match pair {
+            (Ok(one), Ok(other)) => {
+                one.key == other.key && one.value == other.value && same_headers(one.headers, other.headers)
+            }
+            _ => false,
+        })
+}
+
+/// For transactions, where a wrong rejection only makes the producer abort and cannot cause a duplicate.
+fn are_identical(one: Headers, other: Headers) -> bool {
+    Iterator::eq(one, other)
+}
+
+/// Sarama runs its interceptors again for a retry, and they may append headers or replace the trace context. Either
+/// attempt may be the stored one, so the comparison of headers ends with the shorter list.
+fn are_compatible(one: Headers, other: Headers) -> bool {
+    let is_stable = |header: &Header| !TRACE_HEADERS.iter().any(|name| header.key == **name);
+    one.filter(is_stable).zip(other.filter(is_stable)).all(|(one, other)| one == other)
 }
 
 #[cfg(test)]
@@ -131,9 +150,27 @@ mod tests {
     #[test]
     fn a_retry_may_differ_only_in_its_timestamps() {
         let original = batch(1, "k", "v", "h");
-        assert!(have_same_records(&original, &batch(900, "k", "v", "h")));
+        assert!(have_same_records(&original, &batch(900, "k", "v", "h"), are_identical));
         for other in [batch(1, "x", "v", "h"), batch(1, "k", "x", "h"), batch(1, "k", "v", "x")] {
-            assert!(!have_same_records(&original, &other));
+            assert!(!have_same_records(&original, &other, are_identical));
         }
+    }
+
+    #[test]
+    fn a_retry_outside_a_transaction_may_have_passed_interceptors_again() {
+        let attempt = |codec: Compression, headers: &[(&str, &str)]| {
+            let headers: Vec<_> = headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes()))).collect();
+            let mut builder = BatchBuilder::new(codec);
+            builder.push_with_headers(1, None, None, &headers);
+            Batch::take(&mut builder.build().unwrap()).unwrap()
+        };
+        let original = attempt(Compression::None, &[("traceparent", "a"), ("id", "1")]);
+        let retry = attempt(Compression::Gzip, &[("id", "1"), ("traceparent", "b"), ("id", "2")]);
+        assert!(have_same_records(&original, &retry, are_compatible));
+        assert!(!have_same_records(&original, &retry, are_identical));
+        assert!(have_same_records(&retry, &original, are_compatible));
+
+        let new = attempt(Compression::None, &[("traceparent", "a"), ("id", "2")]);
+        assert!(!have_same_records(&original, &new, are_compatible));
     }
 }
