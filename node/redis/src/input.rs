@@ -139,12 +139,23 @@ impl<'a> Input<'a> {
         }
     }
 
+    /// Delays a throttled write whose client may be about to time out, and fails if the client leaves. The write has
+    /// already `spent` its quota, so it keeps its turn. Without the refund, every retry would wait just as long.
+    async fn outwait_timeout(&mut self, throttled_at: Instant, spent: usize) -> Result<(), Ended> {
+        let Some(delay) = quota::start_delay(throttled_at.elapsed()) else { return Ok(()) };
+        if self.while_here(sleep(delay)).await.is_err() || self.socket.is_closed_by_peer() {
+            self.client.throttle().refund(Rate::Produce, spent);
+            return Err(Ended::Connection(End::Closed));
+        }
+        Ok(())
+    }
+
     async fn next(&mut self) -> Next {
         let mut hold = Hold::default();
         let mut covered = SMALL_BYTES;
         let mut step_until = None;
         let mut has_waited = false;
-        let mut was_throttled = false;
+        let mut throttled_at = None;
         loop {
             let is_stranger = self.client.is_stranger();
             self.login_until = is_stranger.then(|| self.login_until.unwrap_or_else(|| Instant::now() + LOGIN_WITHIN));
@@ -158,18 +169,21 @@ impl<'a> Input<'a> {
             let is_large = request.is_none() && bytes > covered && !is_stranger && client.throttle().has_quotas();
             let is_write = is_large || verb.is_some_and(quota::writes);
             if is_write && !std::mem::replace(&mut has_waited, true) && self.writes.must_wait(client) {
+                throttled_at = Some(Instant::now());
                 Box::pin(self.while_here(client.throttle().wait(Rate::Produce))).await?;
-                was_throttled = true;
                 if request.is_none() {
                     continue;
                 }
             }
             // The end of the input may arrive only with the last bytes of a large request.
-            if was_throttled && self.socket.is_closed_by_peer() {
+            if throttled_at.is_some() && self.socket.is_closed_by_peer() {
                 return Err(Ended::Connection(End::Closed));
             }
             if let Some((verb, request)) = verb.zip(request.as_ref()) {
-                self.writes.count(client, verb, request);
+                let spent = self.writes.count(client, verb, request);
+                if let Some(since) = throttled_at {
+                    Box::pin(self.outwait_timeout(since, spent)).await?;
+                }
             }
 
             while !is_stranger && bytes > covered {

@@ -71,6 +71,12 @@ impl Throttle {
         self.with_account(rate, |account| account.spend(amount as u64)).unwrap_or_default()
     }
 
+    /// Takes back what was spent on a request that was then dropped, and wakes the connections that wait.
+    pub fn refund(&self, rate: Rate, amount: usize) {
+        self.with_account(rate, |account| account.refund(amount as u64));
+        self.0.meters.changed.notify_waiters();
+    }
+
     /// Zero if the connection may go on. Otherwise the least time to wait, and the connection has a place in line.
     pub fn debt(&self, rate: Rate) -> Duration {
         self.with_account(rate, Account::delay).unwrap_or_default()

@@ -55,6 +55,11 @@ impl Pace {
         self.next_ns = self.due(now_ms).saturating_add(self.cost_ns(amount));
     }
 
+    /// Takes back a charge. The limit on bursts still applies.
+    pub(crate) fn refund(&mut self, amount: u64) {
+        self.next_ns = self.next_ns.saturating_sub(self.cost_ns(amount));
+    }
+
     /// When the next message may go, in ms; `None` if it may go at once.
     pub(crate) fn again_at(&self, now_ms: i64) -> Option<i64> {
         (self.room(now_ms) == 0).then_some(self.next_ns / NS_OF_MS + 1)

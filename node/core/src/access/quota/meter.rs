@@ -93,6 +93,10 @@ impl Account {
         state.pace.until_saved(now_ms, Duration::ZERO)
     }
 
+    pub(super) fn refund(&self, amount: u64) {
+        self.meter.state.lock().pace.refund(amount);
+    }
+
     /// How long the connection must wait at least. It stands in line until the answer is zero.
     pub(super) fn delay(&mut self) -> Duration {
         let now = Instant::now();

@@ -121,3 +121,18 @@ async fn an_address_gets_its_burst_and_few_waiting_connections() {
     assert_eq!((admitted.len(), admitted[10], admitted[20]), (21, Duration::ZERO, SECOND));
     assert_eq!(accept(2), Some(Duration::ZERO));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_ends_the_wait_of_a_retry_and_does_not_raise_the_burst() {
+    let meters = Arc::<Meters>::default();
+    limit_ann(&meters, Some(1_000.0));
+    let dropped = connect(&meters, "ann", "");
+    let retry = connect(&meters, "ann", "");
+    dropped.spend(Produce, 10_000);
+    let refund = async {
+        sleep(SECOND).await;
+        dropped.refund(Produce, 10_000);
+    };
+    timeout(2 * SECOND, futures::future::join(retry.wait(Produce), refund)).await.unwrap();
+    assert!(!retry.spend(Produce, 1_500).is_zero());
+}
