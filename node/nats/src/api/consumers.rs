@@ -55,7 +55,7 @@ pub async fn create(client: &Client, stream: &str, named: &[&str], request: &[u8
     let of_stream = client.session.listening(&cursor.stream).map(|it| StreamConfig::of(&it).config).unwrap_or_default();
     check_delivery(client, &config, &of_stream)?;
     let seen = client.session.authorize_consumer(Describe, &cursor, new.ephemeral.as_ref())?;
-    let found = match Box::pin(renewed_view(client, &cursor, &seen, &config)).await {
+    let found = match Box::pin(renewed_view(client, &cursor, &seen, &new)).await {
         Ok(view) if Consumer::of(&view).is_ok_and(|it| it.yields_to(&config)) => Err(StreamRefusal::NoCursor.into()),
         found => found,
     };
@@ -152,16 +152,19 @@ async fn check_unbound(client: &Client, known: &Config, config: &Config) -> Resu
     if client.session.is_heard(subject) { Err(StreamError::Refused(StreamRefusal::Exists).into()) } else { Ok(()) }
 }
 
-/// Describes the consumer that a client wants to create. If it exists with this `config`, its inactivity timeout
-/// restarts, so that it does not expire right after the response.
+/// Describes the consumer that a client wants to create or update. Restarts its inactivity timeout, so that it expires
+/// neither during the update nor right after the response.
 async fn renewed_view(
     client: &Client,
     cursor: &Permit<Read, NamedCursor>,
     seen: &Permit<Describe, NamedCursor>,
-    config: &Config,
+    new: &Consumer,
 ) -> std::result::Result<NamedCursorView, StreamError> {
     let view = finished_view(client, seen).await?;
-    if config.inactive_threshold > 0 && Consumer::of(&view).is_ok_and(|known| known.config == *config) {
+    let Ok(known) = Consumer::of(&view) else { return Ok(view) };
+    // The permit for an ephemeral consumer does not cover an update.
+    let may_renew = known.config == new.config || new.ephemeral.is_none();
+    if known.config.inactive_threshold > 0 && may_renew {
         client.delivery().consumers().note_in_use(cursor).await?;
         return finished_view(client, seen).await;
     }

@@ -177,7 +177,9 @@ impl ReaderLeader {
     /// Returns the readers that have expired, and when the next sweep is due.
     fn sweep(&self) -> (Vec<ReaderRef>, Instant) {
         let now = Instant::now();
+        let breaks = self.log.local.raft().status_now().breaks;
         let mut table = self.table();
+        table.follow_breaks(breaks);
         table.drop_passed_lasts();
 
         let mut next_at = table.commit_at.unwrap_or(now);

@@ -69,6 +69,8 @@ pub(super) struct LiveReader {
 #[derive(Default)]
 pub(super) struct ReaderTable {
     pub(super) term: u64,
+    /// The number of breaks in leadership at the last check for expiry.
+    breaks: Option<u64>,
     /// A random ID by which gateways detect that the table was replaced and `ended_count` restarted. Chosen at the
     /// first long poll.
     pub(super) epoch: Option<u64>,
@@ -167,6 +169,13 @@ impl LiveReader {
 impl ReaderTable {
     pub(super) fn of_term(term: u64) -> Self {
         Self { term, ..Self::default() }
+    }
+
+    /// Restarts all idle times after a loss of quorum, during which no client could use its reader.
+    pub(super) fn follow_breaks(&mut self, breaks: u64) {
+        if self.breaks.replace(breaks).is_some_and(|known| known != breaks) {
+            self.live.values_mut().for_each(LiveReader::note_use);
+        }
     }
 
     pub(super) fn insert(&mut self, which: ReaderRef, live: LiveReader) {
