@@ -40,6 +40,7 @@ mod rules;
 mod scan;
 mod search;
 mod selection;
+pub(crate) mod share_pins;
 mod states;
 mod tail;
 mod trim;

@@ -11,7 +11,6 @@ mod liveness;
 pub mod partition;
 mod pause;
 pub mod shard;
-mod share_pins;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +28,6 @@ pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
 pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};
-pub(crate) use share_pins::SharePins;
 pub use verdict::{NodeFault, ProgressReport, Verdict, Verdicts};
 
 /// A reader of [`Router::changes`] that falls further behind gets a lag error.
@@ -60,7 +58,6 @@ pub struct Router {
     changes: broadcast::Sender<GroupId>,
     leads: leads::Cache,
     verdicts: Verdicts,
-    share_pins: SharePins,
 }
 
 impl Router {
@@ -80,7 +77,6 @@ impl Router {
             changes: broadcast::Sender::new(CHANGES_KEPT),
             leads: leads::Cache::default(),
             verdicts: Verdicts::new(node),
-            share_pins: SharePins::default(),
         }
     }
 
@@ -90,10 +86,6 @@ impl Router {
 
     pub fn verdicts(&self) -> &Verdicts {
         &self.verdicts
-    }
-
-    pub(crate) fn share_pins(&self) -> &SharePins {
-        &self.share_pins
     }
 
     /// Time since this node started.

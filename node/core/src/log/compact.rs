@@ -19,6 +19,7 @@ use self::pass::{Outcome, Pass};
 use self::selection::Task;
 use super::Log;
 use super::append::ABORTED_MAX;
+use super::share_pins::{self, SharePins};
 use crate::router::LocalPartition;
 
 /// A log that was not worth a pass is tried again after growing by this fraction of the bytes that a pass must free.
@@ -55,7 +56,11 @@ impl Log {
                 job.task.is_due(&job.work) && (worth || job.work.overdue)
             });
             jobs.sort_by(|a, b| b.work.dirty_ratio().total_cmp(&a.work.dirty_ratio()));
+            let pins = self.share_pins_for(&jobs).await;
             for job in jobs {
+                if matches!(job.task, Task::Needed) && !pins.are_in_place(&self.image(), &job.local) {
+                    continue;
+                }
                 let growth = job.work.bytes() as f64 * job.task.freed_share_min() * GROWTH_PART;
                 let (group, next) = (job.local.group(), job.log_bytes + growth as u64);
                 match self.pass(job).await {
@@ -64,6 +69,15 @@ impl Log {
                 }
             }
         }
+    }
+
+    async fn share_pins_for(&self, jobs: &[Job]) -> SharePins {
+        let image = self.image();
+        if jobs.iter().any(|job| matches!(job.task, Task::Needed) && share_pins::needs_coordinators(&image, &job.local))
+        {
+            return Box::pin(SharePins::ask(&self.router, &self.peers, &image)).await;
+        }
+        SharePins::default()
     }
 
     /// The job for a partition led here, if its topic is compacted, it has too many aborted transactions, a cursor
@@ -87,8 +101,8 @@ impl Log {
                 let node = Some(self.node_id());
                 let rules = self.of_topic(&local, |image, topic| self.policies.retention(image, topic, node))?;
                 match raft.held_back(&rules, now_ms, trims.get(&local.group()).copied()) {
-                    Some(work) if self.router.share_pins().are_in_place(&self.image(), &local) => (Task::Needed, work),
-                    _ => (Task::Present, raft.wasteful()?),
+                    Some(work) => (Task::Needed, work),
+                    None => (Task::Present, raft.wasteful()?),
                 }
             }
         };

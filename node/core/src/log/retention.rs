@@ -8,8 +8,10 @@ use futures::StreamExt;
 use model::command::Payload;
 use model::controller::Image;
 use model::retention::Rules;
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
+use super::share_pins::{self, SharePins};
 use crate::base::Context;
 use crate::router::LocalPartition;
 use crate::router::partition::Placement;
@@ -21,6 +23,12 @@ const DEADLINE: Duration = Duration::from_secs(5);
 
 /// A wall clock that gains this much on the monotonic clock was set, or its machine was suspended.
 const JUMP_MS: i64 = 60_000;
+
+/// A deletion that waits for the coordinators of the share groups that pin records.
+struct Deferred {
+    local: Arc<LocalPartition>,
+    log_start: i64,
+}
 
 /// Never returns. Skips the check after a jump of the wall clock, until other nodes have confirmed the time.
 pub async fn run(context: Arc<Context>, every: Duration) {
@@ -36,7 +44,15 @@ pub async fn run(context: Arc<Context>, every: Duration) {
         }
         let image = context.image.borrow().clone();
         let locals = futures::stream::iter(context.router.locals());
-        locals.for_each_concurrent(MOVES_AT_ONCE, |local| check(&context, &image, local)).await;
+        let deferred = Mutex::new(Vec::new());
+        locals.for_each_concurrent(MOVES_AT_ONCE, |local| check(&context, &image, local, &deferred)).await;
+
+        let deferred = deferred.into_inner();
+        if !deferred.is_empty() {
+            let pins = Box::pin(SharePins::ask(&context.router, &context.peers, &image)).await;
+            let deletions = futures::stream::iter(deferred);
+            deletions.for_each_concurrent(MOVES_AT_ONCE, |deletion| resume(&context, &pins, deletion)).await;
+        }
     }
 }
 
@@ -49,7 +65,7 @@ pub fn space_checkpoints(context: &Context, image: &Image, placement: &Placement
     Some(rules)
 }
 
-async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>) {
+async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>, deferred: &Mutex<Vec<Deferred>>) {
     let raft = local.raft();
     let Some(rules) = space_checkpoints(context, image, local.placement(), raft) else { return };
     raft.purge();
@@ -58,12 +74,35 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>) {
         return;
     }
     let now_ms = context.clock.wall_ms();
+    let mut expired = if share_pins::awaits_config(image, &local) { None } else { raft.expired(&rules, now_ms) };
+    if let Some(log_start) = expired.take_if(|_| share_pins::needs_coordinators(image, &local)) {
+        deferred.lock().push(Deferred { local: local.clone(), log_start });
+    }
+
     // One entry cleans up only part of a large deletion. An idle log needs extra entries for the rest.
     let unread = || raft.partition(|machine| machine.has_unread().then(|| machine.log_start())).flatten();
-    // A cursor that opens during the check of the pins can lower the offset, so the offset is computed again.
-    let may_delete = raft.expired(&rules, now_ms).is_some() && context.router.share_pins().are_in_place(image, &local);
-    let expired = if may_delete { raft.expired(&rules, now_ms) } else { None };
-    let Some(log_start) = expired.or_else(unread) else { return };
+    if let Some(log_start) = expired.or_else(unread) {
+        propose(raft, now_ms, log_start).await;
+    }
+}
+
+async fn resume(context: &Context, pins: &SharePins, deletion: Deferred) {
+    let Deferred { local, log_start } = deletion;
+    let image = context.image.borrow().clone();
+    let raft = local.raft();
+    let Some(rules) = space_checkpoints(context, &image, local.placement(), raft) else { return };
+    if !raft.knows_end() || !pins.are_in_place(&image, &local) {
+        return;
+    }
+
+    // A cursor may have opened in the meantime.
+    let now_ms = context.clock.wall_ms();
+    if let Some(expired) = raft.expired(&rules, now_ms) {
+        propose(raft, now_ms, log_start.min(expired)).await;
+    }
+}
+
+async fn propose(raft: &raft::Group, now_ms: i64, log_start: i64) {
     let proposed = timeout(DEADLINE, raft.propose(vec![Payload::log_start(now_ms, log_start)])).await;
     let moved = matches!(proposed.as_deref(), Ok([Ok(_)]));
     tracing::debug!(group = raft.id().0, log_start, moved, "deleting records that exceed the retention limits");

@@ -2,10 +2,10 @@
 //! counts them as lost.
 //!
 //! - For a group with `flotilla.pins=true`, each node asks for the group's topics, and opens the cursors in the
-//!   partitions that it leads. Retention waits for those cursors.
+//!   partitions that it leads. Retention waits for those cursors (`log::share_pins`).
 //! - For every group, the coordinator opens the cursors in the partitions that were added to the group's topics.
 //!
-//! Invariant: one round runs at a time, so an older response of a coordinator never replaces a newer one.
+//! Invariant: one round runs at a time.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,10 +17,9 @@ use super::opening::Start;
 use super::{ShareError, Shares, in_time};
 use crate::access::Permit;
 use crate::base::PartitionRef;
+use crate::log::share_pins::{REQUESTS_MAX, lacks_cursor};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// Limits the concurrent requests of a round, which share a link with the nodes' heartbeats.
-const REQUESTS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct LastRound {
@@ -46,8 +45,7 @@ impl Shares {
         }
         last.began = Some(Instant::now());
 
-        let pinning: BTreeSet<String> = self.image().settings.pinning_groups().map(str::to_owned).collect();
-        self.router.share_pins().retain(&pinning);
+        let pinning: Vec<String> = self.image().settings.pinning_groups().map(str::to_owned).collect();
         let mut wanted = self.cursors_of_added_partitions();
         last.opened.retain(|cursor| wanted.remove(cursor));
         if pinning.is_empty() && wanted.is_empty() {
@@ -56,7 +54,6 @@ impl Shares {
 
         let shares = self.clone();
         self.delivery().work("share groups", async move {
-            let pinning = Vec::from_iter(pinning);
             for groups in pinning.chunks(REQUESTS_MAX) {
                 let missing = Vec::from_iter(groups.iter().map(|group| shares.missing_pins(group)));
                 for cursors in join_all(missing).await {
@@ -109,8 +106,6 @@ impl Shares {
                 return Vec::new();
             }
         };
-        let pins = self.router.share_pins();
-        pins.note(group, state.clone());
 
         let Some(state) = state else { return Vec::new() };
         let mut missing = Vec::new();
@@ -119,7 +114,7 @@ impl Shares {
                 .image()
                 .topic_by_id(partition.topic)
                 .and_then(|topic| self.router.local(topic.partition(partition.index)?.group));
-            if local.is_some_and(|local| local.role().leads && pins.is_missing(group, &local)) {
+            if local.is_some_and(|local| local.role().leads && lacks_cursor(&local, group, &state)) {
                 missing.push(WantedCursor { group: group.to_owned(), group_index: state.index, partition });
             }
         }

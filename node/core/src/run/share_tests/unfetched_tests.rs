@@ -1,5 +1,6 @@
 //! Retention in partitions from which no member has fetched.
 use super::*;
+use crate::log::share_pins::SharePins;
 
 const SECOND: PartitionRef = PartitionRef { index: PartitionIndex(1), ..JOBS };
 /// Older than the default retention.
@@ -20,7 +21,8 @@ fn log_start(scene: &Scene, partition: PartitionRef) -> i64 {
 async fn a_group_pins_every_partition_of_its_topics_and_no_other_topic() {
     let scene = Scene::new().await;
     let other = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
-    scene.create_topic("refunds", other.topic).await;
+    let topics = vec![NewTopic { partitions: 2, ..NewTopic::named("refunds", other.topic) }];
+    scene.control(Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false })).await;
     add_partition(&scene).await;
     scene.configure("share.auto.offset.reset", "earliest").await;
     let session = scene.started().await;
@@ -40,8 +42,29 @@ async fn a_group_pins_every_partition_of_its_topics_and_no_other_topic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retention_waits_while_the_cursor_of_a_pinning_group_cannot_open() {
+async fn the_first_fetch_protects_the_other_partitions_before_their_cursors_open() {
     let scene = Scene::new().await;
+    add_partition(&scene).await;
+    scene.configure("flotilla.pins", "true").await;
+    sleep(Duration::from_secs(12)).await;
+    let log = &scene.rooms.log;
+    let image = log.image();
+    let second = log.led(SECOND, None).unwrap();
+    assert!(SharePins::ask(&log.router, &log.peers, &image).await.are_in_place(&image, &second));
+
+    scene.started().await;
+    let pins = SharePins::ask(&log.router, &log.peers, &image).await;
+    assert!(!pins.are_in_place(&image, &second));
+    sleep(Duration::from_secs(10)).await;
+    assert!(pins.are_in_place(&image, &second));
+    scene.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_waits_for_an_unavailable_coordinator_until_pins_are_disabled() {
+    let scene = Scene::new().await;
+    let single = PartitionRef { topic: TopicId([8; 16]), ..JOBS };
+    scene.create_topic("refunds", single.topic).await;
     scene.configure("flotilla.pins", "true").await;
     scene.started().await;
     sleep(Duration::from_secs(10)).await;
@@ -49,8 +72,14 @@ async fn retention_waits_while_the_cursor_of_a_pinning_group_cannot_open() {
 
     add_partition(&scene).await;
     scene.append_aged(SECOND, EXPIRED_MS).await;
+    scene.append_aged(single, EXPIRED_MS).await;
     sleep(RETENTION_DELAY).await;
     assert_eq!(log_start(&scene, SECOND), 0);
+    assert_eq!(log_start(&scene, single), 1, "a topic with one partition needs no coordinator");
+
+    scene.configure("flotilla.pins", "false").await;
+    sleep(RETENTION_DELAY).await;
+    assert_eq!(log_start(&scene, SECOND), 1);
     scene.node.kill().await;
 }
 

@@ -14,10 +14,13 @@ use tokio::time::Instant;
 use super::StreamLeader;
 use crate::delivery::RangeBound;
 use crate::delivery::proposals::Result;
+use crate::log::share_pins;
 use crate::rpc::streams::CallError;
 
 /// The time limit for one round of evicting individual records. A client's request may be waiting for the round.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(250);
+/// The delay of the next trim while a share group's cursor has yet to receive `flotilla.pins=true`.
+const PINS_DELAY_MS: i64 = 1_000;
 
 impl StreamLeader {
     /// Removes records that exceed the stream's maximum age. Returns the milliseconds until the next call is due: 0
@@ -40,6 +43,9 @@ impl StreamLeader {
             return Ok(oldest_ms - kept_ms + 1);
         }
 
+        if share_pins::awaits_config(&self.log.context.image(), &self.log.local) {
+            return Ok(PINS_DELAY_MS);
+        }
         let needed = self.log.machine(|machine| machine.needed_from())?.unwrap_or(i64::MAX);
         let before = self.locate(RangeBound::TimeMs(kept_ms)).await?.min(needed);
         if before <= from {
