@@ -79,10 +79,10 @@ def check_shown() -> None:
 
     lines = [line.split() for line in flotilla("group", "describe", "workers").stdout.splitlines()]
     assert " ".join(lines[0]) == "workers: Stable, share protocol, 1 member, lag 4", lines
-    assert lines[3][:4] + lines[3][-2:] == ["jobs-1", "3", "5", "2", "1", "1"], lines
+    assert lines[3][:4] + lines[3][-3:] == ["jobs-1", "3", "5", "2", "1", "1", "0"], lines
     row = json.loads(flotilla("group", "describe", "workers", "-o", "json").stdout)["partitions"][1]
     assert (row["pending"], row["dead"], row["lost"]) == (1, 1, 0), row
-    assert "LOST" in lines[1] and ["flotilla.pins", "false"] in lines, lines
+    assert lines[1][-1] == "LOST" and ["flotilla.pins", "false"] in lines, lines
     assert any(line[:2] == ["dead-letter", "topic:"] for line in lines), lines
     peeked = json.loads(flotilla("cursor", "peek", "jobs", "workers", "-o", "json").stdout)
     assert [message["state"] for message in peeked] == ["dead", "pending", "unread"] * 2, peeked

@@ -401,9 +401,9 @@ async fn share_counts(admin: &str, group: &ConsumerGroup) -> Vec<ShareCounts> {
 fn share_tables(group: &ConsumerGroup, counts: &[ShareCounts]) -> String {
     let mut rows = Vec::new();
     for (partition, counts) in group.partitions.iter().zip(counts) {
-        rows.push(partition_row::<9>(partition, &[counts.lost, counts.pending, counts.dead].map(known)));
+        rows.push(partition_row::<9>(partition, &[counts.pending, counts.dead, counts.lost].map(known)));
     }
-    let head = ["PARTITION", "START", "END", "LAG", "SECONDS", "GROWTH/S", "LOST", "PENDING", "DEAD"];
+    let head = ["PARTITION", "START", "END", "LAG", "SECONDS", "GROWTH/S", "PENDING", "DEAD", "LOST"];
 
     let member = |it: &GroupMember| [it.id.clone(), it.client_id.clone(), it.host.clone(), it.partitions.to_string()];
     let members = table(["MEMBER", "CLIENT", "HOST", "PARTITIONS"], &Vec::from_iter(group.members.iter().map(member)));
