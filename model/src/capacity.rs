@@ -152,6 +152,11 @@ pub static QUEUE_STATE_BYTES: Limit = Limit {
     unit: "bytes of state for delays, TTLs and priorities",
     advice: "Consume or purge messages, or spread them over more queues.",
 };
+pub static DEAD_LETTER_SOURCES: Limit = Limit {
+    name: "dead_letter_sources",
+    unit: "sources of dead letters",
+    advice: "Send the dead letters of new queues and consumers to another queue or topic.",
+};
 pub static STREAM_STATE_BYTES: Limit = Limit {
     name: "stream_state_bytes",
     unit: "bytes of state for keys, ids and TTLs",

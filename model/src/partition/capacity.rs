@@ -23,6 +23,7 @@ pub fn of_partition(partition: &PartitionMachine, now_ms: i64) -> Vec<Fill> {
         capacity::OPEN_TRANSACTIONS.fill(partition.open_transactions().len(), limits::OPEN_TRANSACTIONS_MAX),
         capacity::ABORTED_TRANSACTIONS.fill(partition.aborted_count(), limits::ABORTED_TRANSACTIONS_MAX),
         capacity::QUEUE_STATE_BYTES.fill(queue_bytes, limits::CURSOR_BYTES_PUBLISHED),
+        capacity::DEAD_LETTER_SOURCES.fill(partition.inbox().sources().count(), limits::SOURCES_MAX),
     ]);
     fills
 }
