@@ -242,7 +242,7 @@ pub const KEY_READ_MAX: usize = 1_024;
 pub const CURSOR_WAKE_PER_APPLY_MAX: usize = 1_024;
 /// Virtual hosts of a cluster.
 pub const VHOSTS_MAX: usize = 1_000;
-/// Policies of a virtual host. NServiceBus creates one for each queue. Every node compiles each pattern.
+/// Policies of a virtual host. NServiceBus creates one for each queue. Each is compared with every queue.
 pub const POLICIES_MAX: usize = 5_000;
 /// The same limit for the commands of storage level 5 and below.
 pub const LEVEL5_POLICIES_MAX: usize = 100;

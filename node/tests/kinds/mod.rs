@@ -86,6 +86,23 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_of_many_policies_is_accepted_and_matches_only_its_own_name() {
+    let node = start().await;
+    run(&node, "XADD jobs.101 * task pay");
+    let queues = &node.rooms().queues;
+    for number in 0..103 {
+        let wanted = json!({
+            "name": format!("p{number}"), "pattern": format!(r"^jobs\.{number}$"), "apply-to": "all", "priority": 0,
+            "definition": {"max-length-bytes": 100_000},
+        });
+        queues.set_policy(&Caller::owner(), serde_json::from_value(wanted).unwrap()).await.unwrap();
+    }
+
+    let in_use = queues.policy_reports().into_iter().filter(|report| report.queues > 0);
+    assert_eq!(Vec::from_iter(in_use.map(|report| report.policy.name)), ["p101"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
     let node = start().await;
     add_orders(&node);
@@ -164,4 +181,15 @@ async fn a_log_is_in_use_while_a_consumer_of_any_protocol_holds_or_waits() {
     drop(worker);
     await_consumers(&node, "jobs", 0).await;
     assert_eq!(client.ask(1, delete_if_unused("jobs")).await, queue::DeleteOk { message_count: 1 }.into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_list_of_cursors_has_each_cursor_once() {
+    let node = start().await;
+    let names: Vec<String> = (0..130).map(|number| format!("group-{number:03}")).collect();
+    let commands: Vec<String> = names.iter().map(|name| format!("XGROUP CREATE jobs {name} 0 MKSTREAM")).collect();
+    run(&node, &commands.join(";"));
+
+    let listed = run(&node, "XINFO GROUPS jobs");
+    assert!(names.iter().all(|name| listed.matches(name.as_str()).count() == 1), "{listed}");
 }

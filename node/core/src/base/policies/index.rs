@@ -2,7 +2,9 @@
 //!
 //! A virtual host may have a policy for each of thousands of queues, and every queue looks up its policy after any
 //! policy changes. Policies therefore get rising serial numbers, and a name is matched only against the policies that
-//! were added since its last lookup.
+//! were added since its last lookup. A pattern is compiled only when a name may match it, because an authorization
+//! check builds an index of its own for a few lookups.
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,9 +33,29 @@ pub(super) struct PolicyIndex {
 
 struct Compiled {
     /// `None` matches nothing: another build accepted the pattern, but this build cannot compile it.
-    pattern: Option<Pattern>,
+    pattern: OnceCell<Option<Pattern>>,
+    required_words: Vec<String>,
     name: Arc<str>,
     policy: Arc<Policy>,
+}
+
+impl Compiled {
+    fn is_match(&self, name: &str) -> bool {
+        if !self.required_words.iter().all(|word| name.contains(word.as_str())) {
+            return false;
+        }
+        let pattern = self.pattern.get_or_init(|| Pattern::new(&self.policy.pattern, NAME_BYTES_MAX).ok());
+        pattern.as_ref().is_some_and(|pattern| pattern.is_match(name))
+    }
+}
+
+/// Words that every matching name contains. Empty unless the pattern has only literal text, anchors and wildcards.
+fn required_words(pattern: &str) -> Vec<String> {
+    let text = pattern.replace(r"\.", ".").replace(r"\-", "-").replace(".*", ".");
+    if !text.chars().all(|letter| letter.is_alphanumeric() || "-_:/.^$".contains(letter)) {
+        return Vec::new();
+    }
+    text.split(['.', '^', '$']).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
 #[derive(Default)]
@@ -67,8 +89,8 @@ impl PolicyIndex {
         });
 
         for (name, policy) in policies {
-            let pattern = Pattern::new(&policy.pattern, NAME_BYTES_MAX).ok();
-            self.compiled.insert(self.next_serial, Compiled { pattern, name, policy });
+            let required_words = required_words(&policy.pattern);
+            self.compiled.insert(self.next_serial, Compiled { pattern: OnceCell::new(), required_words, name, policy });
             self.next_serial += 1;
         }
     }
@@ -93,7 +115,7 @@ impl PolicyIndex {
         self.cached += usize::from(!self.matches.contains_key(name));
         let matches = self.matches.entry(name.to_owned()).or_default();
         for (serial, one) in self.compiled.range(matches.first_unchecked..) {
-            if one.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name)) {
+            if one.is_match(name) {
                 matches.serials.push(*serial);
                 self.cached += 1;
             }
@@ -107,6 +129,14 @@ mod tests {
     use model::controller::topology::{AppliesTo, Arguments};
 
     use super::*;
+
+    #[test]
+    fn only_a_plain_pattern_requires_words() {
+        assert_eq!(required_words(r"^sales\.eu\-1.*jobs$"), ["sales", "eu-1", "jobs"]);
+        for pattern in [".*", "a|b", "ab?", "ab*", r"a\-*", "a{0}", r"\d", r"a\\.b", "(?i)a", "[ab]", "^(?!a)"] {
+            assert!(required_words(pattern).is_empty(), "{pattern}");
+        }
+    }
 
     #[test]
     fn cached_matches_follow_every_change_of_the_policies() {
