@@ -47,7 +47,11 @@ impl<'a> PageSender<'a> {
         let mut burst_end = 0;
         for (entry, delivery) in page.entries.iter().zip(&leased.deliveries) {
             if self.bytes >= burst_end {
-                flow.client.output.wait_for_space().await;
+                tokio::select! {
+                    biased;
+                    () = flow.client.output.wait_for_space() => {}
+                    () = flow.given_up() => {}
+                }
                 flow.sent.lock().at = Instant::now();
                 self.receiver = flow.client.session.sole_receiver(&flow.inbox, flow.cursor.stream.name());
                 burst_end = self.bytes + BURST_BYTES;

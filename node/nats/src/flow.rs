@@ -37,11 +37,13 @@ pub struct Sent {
     pub sequences: Option<(u64, i64)>,
     /// The request of flow control that the flow waits for.
     pub stalled_by: Option<String>,
+    /// Set by [`Flow::give_up`].
+    has_given_up: bool,
 }
 
 impl Sent {
     pub fn now(sequences: Option<(u64, i64)>) -> Mutex<Self> {
-        Mutex::new(Self { at: Instant::now(), sequences, stalled_by: None })
+        Mutex::new(Self { at: Instant::now(), sequences, stalled_by: None, has_given_up: false })
     }
 }
 
@@ -61,7 +63,7 @@ impl Flow<'_> {
 
     pub fn is_wanted(&self) -> bool {
         let is_subscribed = match &self.subscriber {
-            Some((subscriber, _)) => !subscriber.counts.is_over(),
+            Some((subscriber, _)) => !subscriber.counts.is_over() && !self.has_given_up(),
             None => self.client.session.is_heard(self.inbox.subject()),
         };
         is_subscribed && *self.client.is_here.borrow()
@@ -71,6 +73,24 @@ impl Flow<'_> {
     pub async fn unwanted(&self) {
         let mut changes = self.client.is_here.subscribe();
         while self.is_wanted() {
+            let _the_client_has_the_sender = changes.changed().await;
+        }
+    }
+
+    /// Ends a push whose client has stopped reading. The other subscribers still receive the rest of the current page.
+    pub fn give_up(&self) {
+        self.sent.lock().has_given_up = true;
+        self.client.is_here.send_modify(|_| {});
+    }
+
+    pub fn has_given_up(&self) -> bool {
+        self.sent.lock().has_given_up
+    }
+
+    /// Returns once [`Self::give_up`] has been called.
+    pub async fn given_up(&self) {
+        let mut changes = self.client.is_here.subscribe();
+        while !self.has_given_up() {
             let _the_client_has_the_sender = changes.changed().await;
         }
     }
@@ -96,7 +116,7 @@ impl Flow<'_> {
             return std::future::pending().await;
         };
         loop {
-            let Sent { at, sequences, stalled_by } = self.sent.lock().clone();
+            let Sent { at, sequences, stalled_by, .. } = self.sent.lock().clone();
             if at.elapsed() < every {
                 sleep_until(at + every).await;
                 continue;

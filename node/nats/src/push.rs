@@ -1,6 +1,7 @@
 //! Pushes a consumer's messages to a subscription of its deliver subject, for as long as both exist. The subscriber's
 //! own node takes them, with the subscriber's rights. The members of a deliver group wait in the cursor's wait queue.
 //! Without a group, only the subscription that holds the consumer's `PushClaim` takes messages, and all receive them.
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,7 +94,7 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
     let pushed = tokio::select! {
         biased;
         pushed = deliver(&flow, &consumer, subscriber, claim.as_ref()) => pushed,
-        () = stalled(&flow, claim.as_ref()) => Ok(Ended::Stalled),
+        never = give_up_if_stalled(&flow, claim.as_ref()) => match never {},
         () = flow.beat(push.idle_heartbeat) => Ok(Ended::NotForThis),
     };
     match pushed {
@@ -103,8 +104,9 @@ async fn follow(client: &Client, subscriber: &Arc<Subscriber>, id: u64, source: 
     }
 }
 
-/// Returns when the client that holds `claim` has stopped reading, and another subscriber can take over.
-async fn stalled(flow: &Flow<'_>, claim: Option<&PushClaim>) {
+/// Ends the flow if the client that holds `claim` has stopped reading, and another subscriber can take over. Canceling
+/// `deliver` instead would leave a page half sent, so that its messages would be repeated or overtaken.
+async fn give_up_if_stalled(flow: &Flow<'_>, claim: Option<&PushClaim>) -> Infallible {
     let Some(claim) = claim else { return std::future::pending().await };
     loop {
         let before = flow.sent.lock().sequences;
@@ -112,7 +114,7 @@ async fn stalled(flow: &Flow<'_>, claim: Option<&PushClaim>) {
         let Sent { sequences, stalled_by, .. } = flow.sent.lock().clone();
         let is_behind = stalled_by.is_some() || flow.client.output.wait_for_space().now_or_never().is_none();
         if is_behind && sequences == before && claim.has_successor(flow.inbox.subject()) {
-            return;
+            flow.give_up();
         }
     }
 }
@@ -175,5 +177,5 @@ async fn deliver(
             source.news(seen).await?;
         }
     }
-    Ok(Ended::NotForThis)
+    Ok(if flow.has_given_up() { Ended::Stalled } else { Ended::NotForThis })
 }

@@ -118,7 +118,11 @@ impl<'a> Source<'a> {
 
     /// Takes one page, and sends it.
     pub async fn round(&self, demand: Demand) -> Result<Round, StreamError> {
-        let reserved = self.reserve().await;
+        let reserved = tokio::select! {
+            biased;
+            reserved = self.reserve() => reserved,
+            () = self.flow.given_up() => return Ok(Round::default()),
+        };
         // The rounds that had their turn earlier may have used up the quota.
         if self.flow.client.quota.is_in_debt(Rate::Consume) {
             return Ok(Round::default());
