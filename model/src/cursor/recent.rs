@@ -38,7 +38,7 @@ impl Once {
         self.until < RESEND_TIMES_END
     }
 
-    fn has_expired(self, now: i64) -> bool {
+    pub fn has_expired(self, now: i64) -> bool {
         let until_ms = if self.is_for_resend() { self.until - i64::MIN } else { self.until };
         until_ms <= now
     }

@@ -24,7 +24,7 @@ use model::planted::{self, Bug};
 use model::stream::{Position, WantedId};
 use tokio::sync::oneshot;
 
-use super::recent_appends::RecentAppends;
+use super::recent_appends::{RecentAppends, outlasts_resend};
 use super::stats::Length;
 use super::{Command, ServedLog, recent_appends};
 use crate::base::Error;
@@ -287,8 +287,9 @@ impl ServedLog {
             // The state machine recognizes a duplicate by its key within the deduplication window. Any other resend
             // fails if its first copy cannot be ruled out, rather than risk storing a second copy.
             let mut note = self.note(&arrival, now.latest_ms);
-            let is_left_to_apply = note.once.is_some() && !is_strings;
-            if failed.is_none() && !is_left_to_apply && arrival.floor.is_some_and(|floor| !appended.covers(floor)) {
+            let is_left_to_apply =
+                || !is_strings && note.once.is_some_and(|once| outlasts_resend(once, &arrival.batch, now.latest_ms));
+            if failed.is_none() && arrival.floor.is_some_and(|floor| !appended.covers(floor)) && !is_left_to_apply() {
                 outcomes.push(Err(Unpublished::Failed(FIRST_COPY_UNKNOWN.to_owned())));
                 continue;
             }

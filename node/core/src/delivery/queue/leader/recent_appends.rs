@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use model::cursor::Once;
 use model::partition::PartitionMachine;
 use model::record::BatchFacts;
 use model::stream::Position;
@@ -147,6 +148,14 @@ pub(crate) fn is_marked(batch: &[u8]) -> bool {
     BatchFacts::read(batch).is_ok_and(|facts| Mark::of(&facts).is_some())
 }
 
+/// Whether the deduplication window is long enough that a first copy of `batch` would still have its key. `once` is the
+/// key that the batch gets at `now_ms`. The answer depends on clocks only for a window below `LEADER_TIMEOUT`.
+pub(super) fn outlasts_resend(once: Once, batch: &[u8], now_ms: i64) -> bool {
+    let timeout_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
+    let age_ms = BatchFacts::read(batch).map_or(timeout_ms, |facts| now_ms.saturating_sub(facts.base_timestamp));
+    !once.has_expired(now_ms.saturating_add(age_ms.clamp(0, timeout_ms)))
+}
+
 /// Reads the marks of the records in the log's tail that are, by this node's clock, recent enough to be resent.
 pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> RecentAppends {
     let timeout_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
@@ -195,6 +204,16 @@ mod tests {
         assert!(!recent.is_over());
         tokio::time::advance(LEADER_TIMEOUT).await;
         assert!(recent.is_over());
+    }
+
+    #[test]
+    fn a_window_shorter_than_the_failover_does_not_cover_a_resend() {
+        let batch = sample_batch(&sample_facts(1, 0), 9);
+        for (window_ms, now_ms, covers) in [(1_000, 3_000, false), (5_000, 3_000, true), (100_000, 900_000, true)] {
+            for once in [Once { until: now_ms + window_ms, key: 7 }, Once::for_resend(7, now_ms + window_ms)] {
+                assert_eq!(outlasts_resend(once, &batch, now_ms), covers, "{window_ms} ms at {now_ms}");
+            }
+        }
     }
 
     #[test]
