@@ -6,7 +6,7 @@ use node::seams::formats::Formats;
 use serde_json::json;
 
 use super::metric;
-use crate::support::node::{start_three_with_extras, start_with_doors};
+use crate::support::node::{start_three_with_extras, start_with_doors, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_messages_pass_the_publishes_to_a_stream_whose_majority_is_gone() {
@@ -83,4 +83,21 @@ async fn only_a_matching_subject_fails_an_expected_sequence_and_a_retry_is_a_dup
         assert!(stored.iter().all(|ack| ack.get("duplicate").is_some() == is_retry), "{stored:?}");
         assert!(rejected.iter().all(|ack| ack["error"]["err_code"] == 10071), "{rejected:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_messages_with_an_id_fill_the_duplicate_window() {
+    let node = start_with_doors(Formats::OURS).await;
+    let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
+    client.ask("STREAM.CREATE.shop", &json!({"subjects": ["shop.*"], "max_msgs_per_subject": 10}));
+    for _ in 0..3 {
+        client.request(Message::new("shop.viewed", "")).unwrap();
+    }
+    client.request(Message::new("shop.paid", "").with_headers("Nats-Msg-Id: 7")).unwrap();
+
+    until("a count of one id", || async {
+        Box::pin(node.rooms().monitor.show_health()).await;
+        (metric(&node, r#"flotilla_limit_used{limit="message_ids"}"#) == 1).then_some(())
+    })
+    .await;
 }
