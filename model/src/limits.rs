@@ -174,6 +174,7 @@ pub const NAMED_CURSORS_MAX: usize = 1_024;
 pub const CURSOR_NAME_BYTES_MAX: usize = 1_024;
 /// Bytes of one named cursor, about 200,000 pending messages, and of all that a log has.
 pub const NAMED_CURSOR_BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The pages of 128 offsets in which a log's ledger marks the waiting messages of filtered cursors. When the pages are
 /// full, newer messages get their marks later, so no client is affected.
 pub const MARK_PAGES_SHARED: usize = 16_384;
@@ -183,7 +184,6 @@ pub const MARK_PAGES_RESERVED: usize = 16;
 pub const MARKS_PER_COMMAND_MAX: usize = 8_192;
 /// How long health warns after a consumer's last dead or lost message.
 pub const LOSS_WARNING_MS: i64 = 60 * 60 * 1_000;
-pub const NAMED_CURSORS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Pending messages that share a row. An acknowledgement of one rewrites the row, at about five bytes a message.
 pub const OWNED_RUN_MAX: usize = 128;
 /// Readers of one log, and their part of those bytes: about 20,000 watchers. The rest is left to the named cursors.

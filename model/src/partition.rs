@@ -237,6 +237,10 @@ impl PartitionMachine {
         stream::ledger::count_deletion(&mut self.stream, before, asked.min(self.state.next_offset), cause);
         self.state.log_start = self.stream.move_start(before.max(asked), self.extent());
         check!(self.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");
+        if asked > before {
+            let extent = self.extent();
+            stream::ledger::note_overtaken(&mut self.stream, extent);
+        }
         self.forget_epochs(out);
         self.cursors.move_start(at, self.state.log_start, out);
     }

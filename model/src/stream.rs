@@ -91,7 +91,7 @@ pub use index::Indexed;
 pub(crate) use interest::Audience;
 pub use key::{Key, LedgerKey, Part};
 pub use leases::{ConsumerConflict, Delivered, Lease, LeaseVerdict, LeasedRange, Leases, Receipt};
-pub use ledger::{Account, Ledger, LedgerHead, LedgerValue, MessageCounts, RecentCount};
+pub use ledger::{Account, Ledger, LedgerHead, LedgerValue, MessageCounts, RecentCount, SharedCounts};
 pub use owned_run::{OwnedRun, Owner, RunMember};
 pub use owners::Consumer;
 pub use reader::{Reader, ReaderCommand, ReaderRef};

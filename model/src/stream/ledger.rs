@@ -10,6 +10,7 @@
 mod changes;
 mod filters;
 mod marks;
+mod overtaken;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,9 @@ use crate::named::Named;
 use crate::record::BatchFacts;
 use crate::{limits, subject};
 
+pub use overtaken::SharedCounts;
+pub(crate) use overtaken::note_overtaken;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     head: LedgerHead,
@@ -28,8 +32,11 @@ pub struct Ledger {
     accounts: BTreeMap<u32, Account>,
     marks: marks::Marks,
     filters: filters::Filters,
-    /// The cursors that a deletion can affect: those with marks, with pending messages, or without a filter.
-    exposed: BTreeSet<u32>,
+    /// The cursors without a filter, except for the overtaken ones.
+    unfiltered: BTreeSet<u32>,
+    overtaken: BTreeSet<u32>,
+    /// The offset of the first pending message of each cursor with a filter.
+    first_pending: BTreeMap<u32, i64>,
     touched: BTreeSet<LedgerKey>,
 }
 
@@ -40,6 +47,7 @@ pub struct LedgerHead {
     pub purged_below: i64,
     /// Below this offset, there may be records whose subjects apply could not read.
     pub unmarked_below: i64,
+    pub shared: SharedCounts,
 }
 
 /// The counts that a cursor does not keep itself.
@@ -59,6 +67,9 @@ pub struct Account {
     pub unmarked_below: i64,
     /// Rises whenever the leader must search for matching messages from the log start again.
     pub version: u64,
+    /// The shared counts at the time when the cursor was overtaken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overtaken_at: Option<SharedCounts>,
 }
 
 /// A count that returns to zero when it has not grown for [`limits::LOSS_WARNING_MS`].
@@ -154,8 +165,8 @@ impl Ledger {
         self.head
     }
 
-    pub fn account(&self, which: CursorRef) -> Option<&Account> {
-        self.accounts.get(&which.number)
+    pub fn account(&self, which: CursorRef) -> Option<Account> {
+        self.accounts.get(&which.number).map(|account| self.head.shared.added_to(*account))
     }
 
     pub fn is_marked(&self, which: CursorRef, offset: i64) -> bool {
@@ -172,18 +183,21 @@ impl Ledger {
             self.touched.insert(LedgerKey::Account(number));
             self.marks.remove(number, EVERYTHING, &mut self.touched);
             self.filters.remove(number);
-            self.exposed.remove(&number);
+            self.unfiltered.remove(&number);
+            self.overtaken.remove(&number);
+            self.first_pending.remove(&number);
         }
     }
 
     fn edit(&mut self, number: u32, cursor: &Cursor, edit: impl FnOnce(&mut Account)) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
         let before = *account;
+        *account = self.head.shared.added_to(before);
         edit(account);
         if *account != before {
             self.touched.insert(LedgerKey::Account(number));
         }
-        self.update_exposed(number, cursor);
+        self.classify(number, cursor);
     }
 
     fn edit_head(&mut self, edit: impl FnOnce(&mut LedgerHead)) {
@@ -191,12 +205,29 @@ impl Ledger {
         self.touched.insert(LedgerKey::Head);
     }
 
-    fn update_exposed(&mut self, number: u32, cursor: &Cursor) {
-        if cursor.filter().is_empty() || cursor.owners.count > 0 || self.marks.has_any(number) {
-            self.exposed.insert(number);
-        } else {
-            self.exposed.remove(&number);
+    fn classify(&mut self, number: u32, cursor: &Cursor) {
+        self.unfiltered.remove(&number);
+        self.overtaken.remove(&number);
+        self.first_pending.remove(&number);
+
+        if self.accounts.get(&number).is_some_and(|account| account.overtaken_at.is_some()) {
+            self.overtaken.insert(number);
+        } else if cursor.filter().is_empty() {
+            self.unfiltered.insert(number);
+        } else if let Some((first, _)) = cursor.owners.offsets.next_run(0) {
+            self.first_pending.insert(number, first);
         }
+    }
+
+    /// The cursors whose own accounts a deletion of `span` can change.
+    fn affected(&self, span: Extent, cause: Cause) -> BTreeSet<u32> {
+        let mut numbers = self.unfiltered.clone();
+        numbers.extend(self.marks.cursors_within(span));
+        if matches!(cause, Cause::Retention { .. }) {
+            let holders = self.first_pending.iter().filter(|(_, first)| **first < span.next);
+            numbers.extend(holders.map(|(number, _)| *number));
+        }
+        numbers
     }
 
     /// The number of the cursor's waiting messages in `span`, which must lie in the log.
@@ -255,7 +286,7 @@ impl Ledger {
     pub(super) fn index(&mut self, number: u32, cursor: &Cursor) {
         if self.accounts.contains_key(&number) {
             self.filters.insert(number, cursor.filter());
-            self.update_exposed(number, cursor);
+            self.classify(number, cursor);
         }
     }
 }
@@ -340,7 +371,7 @@ pub(crate) fn count_append(stream: &mut StreamState, batch: &[u8], facts: &Batch
 
 /// Counts the records of `from..to`, which lie in the log and are about to be deleted.
 pub(crate) fn count_deletion(stream: &mut StreamState, from: i64, to: i64, cause: Cause) {
-    if from < to && !stream.ledger.exposed.is_empty() {
+    if from < to && !stream.ledger.accounts.is_empty() {
         let purged_below = stream.ledger.head.purged_below.clamp(from, to);
         count_span(stream, Extent { start: from, next: purged_below }, Cause::Intended);
         count_span(stream, Extent { start: purged_below, next: to }, cause);
@@ -352,21 +383,33 @@ fn count_span(stream: &mut StreamState, span: Extent, cause: Cause) {
     if span.start == span.next {
         return;
     }
-    for number in Vec::from_iter(ledger.exposed.iter().copied()) {
+    if !ledger.overtaken.is_empty() {
+        let count = present(gone, span);
+        ledger.edit_head(|head| head.shared.add(count, cause));
+    }
+    for number in ledger.affected(span, cause) {
         let Some(cursor) = cursors.open.get(&number) else { continue };
         let waiting = ledger.waiting(number, cursor, gone, span);
+        let pending = pending_with_record(cursor, gone, span);
+        if waiting == 0 && pending == 0 {
+            continue;
+        }
         ledger.marks.remove(number, span, &mut ledger.touched);
         ledger.edit(number, cursor, |account| match cause {
             Cause::Intended => account.removed = account.removed.wrapping_add(waiting),
             Cause::Retention { now_ms } => {
                 account.lose(waiting, now_ms);
-                account.at_risk += pending_with_record(cursor, gone, span);
+                account.at_risk += pending;
             }
         });
     }
 }
 
 const EVERYTHING: Extent = Extent { start: 0, next: i64::MAX };
+
+fn present(gone: &OffsetSet, span: Extent) -> u64 {
+    span.next.abs_diff(span.start) - gone.count(span.start, span.next)
+}
 
 fn single(offset: i64) -> Extent {
     Extent { start: offset, next: offset.saturating_add(1) }

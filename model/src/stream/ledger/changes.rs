@@ -143,6 +143,9 @@ fn named_span(cursor: &Cursor, change: &Change, extent: Extent) -> Option<Extent
         }
         Change::Claim(claim) => claim.messages.iter().map(|message| run(message.offset, 0)).collect(),
         Change::Settle(receipts) => receipts.iter().map(|receipt| run(receipt.offset, 0)).collect(),
+        Change::Acknowledge(acknowledge) => {
+            acknowledge.ranges.iter().map(|range| (range.first, range.last.saturating_add(1))).collect()
+        }
         _ => return None,
     };
     let start = named.iter().map(|(from, _)| *from).min().unwrap_or(0);

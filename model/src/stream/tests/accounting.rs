@@ -34,7 +34,7 @@ fn counts(log: &Log, which: CursorRef) -> MessageCounts {
 }
 
 fn account(log: &Log, which: CursorRef) -> Account {
-    *log.machine.stream().ledger.account(which).unwrap()
+    log.machine.stream().ledger.account(which).unwrap()
 }
 
 fn acknowledge(offset: i64, verdict: LeaseVerdict) -> Change {
@@ -52,6 +52,26 @@ fn a_filtered_cursor_loses_only_matching_messages_even_if_it_never_moves() {
     assert_eq!(cursors.map(|which| log.view(which).progress.lost), [100, 0]);
     assert_eq!(cursors.map(|which| counts(&log, which).received), [100, 0]);
     log.assert_restores();
+}
+
+#[test]
+fn an_append_to_a_full_stream_writes_no_account_of_an_idle_cursor() {
+    let mut log = counted(StreamLimits { messages: Some(2), ..StreamLimits::default() });
+    let abandoned = log.open("abandoned", Rules::default()).unwrap();
+    let other = log.open("other", filtered("refund.>")).unwrap();
+    publish(&mut log, &["click"; 3]);
+
+    let is_account = |row: &Row| matches!(row.key, Key::Ledger(LedgerKey::Account(_)));
+    let accounts = |log: &Log| Vec::from_iter(log.machine.stream().rows().filter(is_account));
+    let before = accounts(&log);
+    publish(&mut log, &["click"; 5]);
+    assert_eq!(accounts(&log), before);
+    assert_eq!([abandoned, other].map(|which| counts(&log, which).lost), [6, 0]);
+    log.assert_restores();
+
+    log.take(abandoned, "ann", 1).unwrap();
+    publish(&mut log, &["click"; 2]);
+    assert_eq!([counts(&log, abandoned).lost, account(&log, abandoned).recently_lost.at(log.now)], [7, 7]);
 }
 
 #[test]
@@ -183,7 +203,11 @@ fn run_steps(variant: usize, steps: &[(usize, u8, u8)]) {
             }
         }
     }
-    assert_eq!(PartitionMachine::restore(log.rows.values().cloned()).stream().ledger, log.machine.stream().ledger);
+
+    let checkpoint = log.machine.clone().checkpoint(log.now, &mut Out::default());
+    for rows in [Vec::from_iter(log.rows.values().cloned()), checkpoint.rows] {
+        assert_eq!(PartitionMachine::restore(rows.into_iter()).stream().ledger, log.machine.stream().ledger);
+    }
 }
 
 proptest! {
