@@ -110,7 +110,9 @@ impl Cursor {
         let number = self.owners.numbers.get(consumer).copied();
         let owned: Vec<_> = self.leased_ranges(0, i64::MAX).filter(|range| Some(range.consumer) == number).collect();
         if planted::is(Bug::DismissAccepts) {
-            return Ok(self.owners.remove_consumer(consumer));
+            let count = self.owners.remove_consumer(consumer);
+            self.progress.acknowledged += count;
+            return Ok(count);
         }
         self.fail(&[], &owned, around)?;
         Ok(owned.iter().map(LeasedRange::count).sum())
