@@ -73,12 +73,12 @@ pub struct HistoryReport {
 /// Reports whether the cluster is healthy, with advice for each finding
 #[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes, partitions, and dead or lost messages", body = Health)))]
 pub async fn health(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Health> {
-    let consumers = tokio::time::timeout(CONSUMERS_TIMEOUT, rooms.monitor.consumer_findings(&caller));
+    let consumers = tokio::time::timeout(CONSUMERS_TIMEOUT, rooms.monitor.loss_findings(&caller));
     let (findings, archive, consumers) =
         tokio::join!(rooms.monitor.health(), Box::pin(rooms.archiver.status()), consumers);
     let mut findings: Vec<FindingView> = findings.iter().map(FindingView::from).collect();
     match consumers {
-        Ok((_, backlogs)) => findings.extend(backlogs.iter().filter_map(loss_view)),
+        Ok(backlogs) => findings.extend(backlogs.iter().filter_map(loss_view)),
         Err(_) => findings.push(FindingView {
             kind: "consumers_unknown".to_owned(),
             severity: Severity::Note,

@@ -2,8 +2,10 @@
 use std::time::Duration;
 
 use model::PartitionIndex;
+use model::command::Payload;
 use model::stream::{Id, Leases, Rules, WantedId};
 use node::access::{Caller, Permit};
+use node::base::PartitionRef;
 use node::delivery::{CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy};
 use node::rooms::Rooms;
 use serde_json::{Value, json};
@@ -192,4 +194,29 @@ async fn health_warns_of_trimmed_messages_that_match_the_filter_but_not_of_a_pur
     let health = v1.until("/v1/health", |health| column(&health["findings"], "/what") == warning).await;
     assert_eq!(health["healthy"], true);
     assert_eq!(v1.get("/v1/cursors/jobs/refunds").await["figures"]["totals"]["removed"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kafka_group_loses_what_retention_deletes_until_its_offsets_move() {
+    let world = World::new(1, 1);
+    let nodes = with_records(&world).await;
+    let rooms = nodes[0].rooms();
+    let v1 = V1::of(&nodes[0]).await;
+    let image = rooms.image();
+    let topic = image.topic("t").unwrap();
+    v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "1" })).await;
+
+    let partition = PartitionRef { topic: topic.id, index: PartitionIndex(0) };
+    rooms.log.delete_records(Permit::node(partition), 2).await.unwrap();
+    v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([0])).await;
+
+    // Retention proposes this entry.
+    let log = rooms.cluster.rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
+    assert!(log.propose(vec![Payload::log_start(0, 3)]).await[0].is_ok());
+    v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([1])).await;
+    let health = v1.until("/v1/health", |it| column(&it["findings"], "/kind") == json!(["lost_messages"])).await;
+    assert_eq!(health["healthy"], true);
+
+    v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "3" })).await;
+    v1.until("/v1/health", |health| health["findings"] == json!([])).await;
 }

@@ -52,6 +52,14 @@ impl Monitor {
         })
     }
 
+    /// Like [`Self::consumers`], but cheaper: only the figures about recent dead and lost messages are complete.
+    pub(super) async fn consumers_for_losses(&self, caller: &Caller) -> Vec<ConsumerStatus> {
+        let reports = self.queues.delivery().reports();
+        let (groups, queues, logs) =
+            tokio::join!(self.groups.gather_groups(), self.ask_queues(None), reports.gather_losses(caller));
+        self.rows(groups.rows.iter(), &queues, &logs)
+    }
+
     /// Updates the metrics of consumers from the groups that this node coordinates, and the logs that it leads.
     pub fn show_consumers(&self, groups: &[ConsumerGroup], logs: &LogReports) {
         let mut ephemeral = 0;

@@ -28,20 +28,26 @@ impl Monitor {
     /// Covers the consumers that the caller may see.
     pub fn survey<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Survey> {
         Box::pin(async move {
-            let ((nodes, findings), (consumers, backlogs)) =
-                tokio::join!(self.nodes_and_health(), self.consumer_findings(caller));
+            let ((nodes, findings), consumers, dead_letter_queues) =
+                tokio::join!(self.nodes_and_health(), self.consumers(caller, None), self.dead_letter_queues());
+            let backlogs = backlogs(&consumers.rows, &dead_letter_queues);
             Survey { nodes, consumers, findings, backlogs }
         })
     }
 
-    /// Returns the consumers that the caller may see, and the findings about them.
-    pub fn consumer_findings<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, (ConsumerList, Vec<Backlog>)> {
+    /// Returns the findings about the dead and lost messages of the consumers that the caller may see.
+    pub fn loss_findings<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Vec<Backlog>> {
         Box::pin(async move {
-            let (consumers, routes) = tokio::join!(self.consumers(caller, None), self.queues.dead_letter_routes());
-            let dead_letter_queues: BTreeSet<_> = routes.iter().map(|route| ChartTarget::Queue(route.target)).collect();
-            let backlogs = backlogs(&consumers.rows, &dead_letter_queues);
-            (consumers, backlogs)
+            let (consumers, dead_letter_queues) =
+                tokio::join!(self.consumers_for_losses(caller), self.dead_letter_queues());
+            let mut backlogs = backlogs(&consumers, &dead_letter_queues);
+            backlogs.retain(|backlog| backlog.loss().is_some());
+            backlogs
         })
+    }
+
+    async fn dead_letter_queues(&self) -> BTreeSet<ChartTarget> {
+        self.queues.dead_letter_routes().await.iter().map(|route| ChartTarget::Queue(route.target)).collect()
     }
 }
 

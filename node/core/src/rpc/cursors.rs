@@ -21,6 +21,9 @@ pub struct Selection {
     /// Requires peer format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shares_of: BTreeSet<GroupId>,
+    /// Selects only the cursors with recent dead or lost messages, and reads no records. Requires peer format 19.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub only_losses: bool,
 }
 
 /// An active user of a log: a consumer that waits for messages or holds some, or a cursor with leases.

@@ -10,7 +10,7 @@ use model::controller::security::Operation;
 use model::controller::{Image, Topic};
 use model::level::Level;
 use model::partition::PartitionMachine;
-use model::stream::{Cursor, Leases, MessageCounts, NamedCursorView, Position, ReaderRef, Usage};
+use model::stream::{Account, Cursor, Leases, MessageCounts, NamedCursorView, Position, ReaderRef, Usage};
 use model::{GroupId, TopicId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -115,13 +115,24 @@ impl DeliveryReports {
 
     /// Returns the same cursors as `gather_cursors`, together with the lag of queues and the storage usage of streams.
     pub(crate) async fn gather_reports(&self, caller: &Caller, only: Option<&Topic>) -> LogReports {
+        self.gather_selected(caller, Selection { topic: only.map(|topic| topic.id), ..Selection::default() }).await
+    }
+
+    /// Returns the losses of all logs, and the cursors with recent dead or lost messages. Requires storage level 6.
+    pub(crate) async fn gather_losses(&self, caller: &Caller) -> LogReports {
+        if self.context.image().require(Level::V6).is_err() {
+            return LogReports::default();
+        }
+        self.gather_selected(caller, Selection { only_losses: true, ..Selection::default() }).await
+    }
+
+    async fn gather_selected(&self, caller: &Caller, of: Selection) -> LogReports {
         let image = self.context.image();
         // Below storage level 4, no named cursor exists, and nodes of an older release would be counted as
         // unresponsive.
         if image.require(Level::V4).is_err() {
             return LogReports::default();
         }
-        let of = Selection { topic: only.map(|topic| topic.id), ..Selection::default() };
         let responses = self.context.ask_all(NamedCursors { of: of.clone() }).await;
         let responses: Vec<LedLog> = responses.into_iter().flatten().collect();
         let queue_lags = queue_lags(&responses);
@@ -180,7 +191,8 @@ impl DeliveryReports {
     }
 
     pub(crate) async fn logs_led_here(&self, of: &Selection) -> Vec<LedLog> {
-        self.read_logs(of, if of.shares_of.is_empty() { ReportDepth::Ages } else { ReportDepth::Counts }).await
+        let has_ages = of.shares_of.is_empty() && !of.only_losses;
+        self.read_logs(of, if has_ages { ReportDepth::Ages } else { ReportDepth::Counts }).await
     }
 
     /// Reports on the selected logs that this node leads. A log whose leader has lost its quorum is omitted, because
@@ -192,12 +204,13 @@ impl DeliveryReports {
 
         let has_ages = depth == ReportDepth::Ages;
         let times_until = Instant::now() + if has_ages { READ_TIMEOUT } else { Duration::ZERO };
-        let mut reading = Reading { times_until, filtering_left: FILTER_TIMEOUT, times: Times::new() };
+        let filtering_left = if of.only_losses { Duration::ZERO } else { FILTER_TIMEOUT };
+        let mut reading = Reading { times_until, filtering_left, times: Times::new() };
         let now_ms = self.context.clock().wall_ms();
         let mut room = RESPONSE_BYTES_MAX;
         let mut logs = Vec::new();
         for local in locals.iter().filter(|local| self.context.is_leader_of(local)) {
-            let Some(mut views) = views(local, of.name.as_deref(), now_ms) else { continue };
+            let Some(mut views) = views(local, of, now_ms) else { continue };
             views.retain(|view| of.shares_of.is_empty() || view.rules.share.is_some());
             let Some(left) = room.checked_sub(views.iter().map(encoded_bytes_max).sum()) else { continue };
             room = left;
@@ -352,7 +365,12 @@ impl DeliveryReports {
     /// log's leader does not respond.
     fn names_here(&self, log: GroupId) -> Vec<LogCursor> {
         let now_ms = self.context.clock().wall_ms();
-        let views = self.context.router.local(log).and_then(|local| views(&local, None, now_ms)).unwrap_or_default();
+        let views = self
+            .context
+            .router
+            .local(log)
+            .and_then(|local| views(&local, &Selection::default(), now_ms))
+            .unwrap_or_default();
         views.iter().map(log_cursor).collect()
     }
 }
@@ -411,13 +429,18 @@ fn log_cursor(view: &NamedCursorView) -> LogCursor {
 
 /// Returns the replica's named cursors and readers sorted by name, or only the one called `name`. Returns `None` if the
 /// replica is not a partition of records.
-fn views(local: &LocalPartition, name: Option<&str>, now_ms: i64) -> Option<Vec<NamedCursorView>> {
+fn views(local: &LocalPartition, of: &Selection, now_ms: i64) -> Option<Vec<NamedCursorView>> {
+    let name = of.name.as_deref();
+    let has_losses = |account: Account| account.recently_dead.at(now_ms) > 0 || account.recently_lost.at(now_ms) > 0;
     local.raft().partition(|machine| {
         let stream = machine.stream();
         let chosen = stream.cursors().filter(|(_, cursor)| name.is_none_or(|name| name == cursor.name()));
+        let chosen =
+            chosen.filter(|(which, _)| !of.only_losses || stream.ledger.account(*which).is_some_and(has_losses));
         let mut views: Vec<NamedCursorView> = chosen.map(|(_, cursor)| view_of(cursor, machine, now_ms)).collect();
 
-        let readers = stream.readers().filter(|(reader, _)| name.is_none_or(|name| name == reader.name));
+        let readers =
+            stream.readers().filter(|(reader, _)| !of.only_losses && name.is_none_or(|name| name == reader.name));
         views.extend(readers.map(|(reader, committed)| machine.reader_view(reader, committed)));
         views.sort_by(|one, other| one.name.cmp(&other.name));
         views
