@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures::future::join;
 use model::named::{Named, Report};
-use model::stream::{Command, DeadlineCommand, Ephemeral, Rules, StreamRefusal, UnmetCondition};
+use model::stream::{Command, DeadlineCommand, DeletePolicy, Ephemeral, Rules, StreamRefusal, UnmetCondition};
 
 use crate::delivery::components::LogComponents;
 use crate::delivery::page::packed;
@@ -20,6 +20,9 @@ const HEAD_CURSORS_MAX: usize = 64;
 pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result<(Outcome, Vec<Bytes>)> {
     let LogComponents { log, index, stream, consumers, readers, .. } = components;
     check_serves(log, &call).await?;
+    if spares_unread(&call) {
+        Box::pin(consumers.filters().sweep_idle()).await?;
+    }
 
     let outcome = match call {
         Call::Read(span) => return stream.read(span).await.map(packed),
@@ -68,6 +71,16 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
         Call::OpenWith { name, token, from, rules } => open_cursor(components, name, token, from, rules.0).await?,
     };
     Ok((outcome, Vec::new()))
+}
+
+/// Whether the call is a deletion that spares unread records, including those that an idle cursor has yet to skip.
+fn spares_unread(call: &Call) -> bool {
+    match call {
+        Call::Delete(_, policy)
+        | Call::PlanTrim(_, policy)
+        | Call::Cursor(_, CursorCall::AcceptAndDelete(_, policy)) => matches!(policy, DeletePolicy::OnlyAcknowledged),
+        _ => false,
+    }
 }
 
 /// Rejects the call if the log is not open on this node or has expired. Also rejects reads during a restore.
