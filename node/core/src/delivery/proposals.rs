@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use model::cursor::ackset::Ranges;
 use model::stream::{Change, Command, CursorRef, Reply};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -24,7 +25,7 @@ const RANGES_MAX: usize = 1 << 18;
 const SMALL_RANGES_MAX: usize = RANGES_MAX / BATCH_MAX;
 
 pub(crate) type Result<T> = std::result::Result<T, CallError>;
-type Responder<T> = oneshot::Sender<Result<T>>;
+pub(crate) type Responder<T> = oneshot::Sender<Result<T>>;
 
 /// A request for messages of a named cursor (XREADGROUP, JetStream pull or ShareFetch) that waits to be planned.
 pub(crate) struct QueuedTake {
@@ -58,6 +59,8 @@ pub(crate) enum Proposal {
     Take(CursorRef, QueuedTake),
     /// Changes to a cursor's rules, as pairs of name and value.
     Configure(CursorRef, Vec<(String, String)>, Responder<Reply>),
+    /// Unread offsets that do not match the given subject filter. Dropped unless the cursor still has that filter.
+    Skip(CursorRef, Vec<String>, Ranges, Responder<Reply>),
     /// Writes nothing, and completes when the proposer reaches it.
     Barrier(Responder<()>),
 }
@@ -86,6 +89,17 @@ impl ProposalQueue {
     /// because another leader may have served clients in between.
     pub(crate) async fn run_in_term(&self, term: u64, command: Command) -> Result<Reply> {
         await_response(self.push(|responder| Proposal::RunInTerm(term, command, responder))).await
+    }
+
+    /// Like `queue`, for a skip of `ranges`, which do not match `filter`. Fails with `Retry` if the cursor's filter
+    /// changes first, because the new filter may match those records.
+    pub(crate) fn queue_skip(
+        &self,
+        which: CursorRef,
+        filter: Vec<String>,
+        ranges: Ranges,
+    ) -> impl Future<Output = Result<Reply>> + use<> {
+        await_response(self.push(|responder| Proposal::Skip(which, filter, ranges, responder)))
     }
 
     /// Whether a share group acknowledgement with this many offset ranges may be queued.

@@ -28,7 +28,7 @@ use super::consumer::leader::plan::PlannedTake;
 use super::cursor_news::CursorNews;
 use super::key_order::windows::{WINDOW_IDLE_TIMEOUT, Windows};
 use super::leases::prolongations;
-use super::proposals::{BATCH_MAX, Proposal, QueuedTake};
+use super::proposals::{BATCH_MAX, Proposal, QueuedTake, Responder};
 use super::served_log::{ServedLog, commit};
 use super::share_group::leader::{ShareGroupLeader, recalls};
 use crate::config::log_targets;
@@ -49,6 +49,13 @@ pub(crate) struct Proposer {
     consumers: Arc<ConsumerLeader>,
     share_groups: Arc<ShareGroupLeader>,
     windows: Windows,
+}
+
+struct SortedBatch {
+    takes: BTreeMap<CursorRef, Vec<QueuedTake>>,
+    others: Vec<Command>,
+    /// One for each command in `others`.
+    responders: Vec<Responder<Reply>>,
 }
 
 impl Proposer {
@@ -139,12 +146,8 @@ impl Proposer {
         commands.is_empty() || self.propose(commands).await.is_some()
     }
 
-    /// Plans the takes, commits the batch as one Raft entry, and responds to the callers.
-    ///
-    /// Returns false if share group messages must be recalled next. Either the entry's outcome is unknown, which makes
-    /// consumers give up their messages, or the entry completed a restore, whose cursors name consumers that were never
-    /// connected to this log.
-    async fn propose_batch(&mut self, term: u64, proposals: Vec<Proposal>) -> bool {
+    /// Separates the takes from the other commands, and drops the proposals that are outdated.
+    fn sort_batch(&self, term: u64, proposals: Vec<Proposal>) -> SortedBatch {
         let mut takes: BTreeMap<CursorRef, Vec<QueuedTake>> = BTreeMap::new();
         let mut others = Vec::new();
         let mut responders = Vec::new();
@@ -172,9 +175,26 @@ impl Proposer {
                     others.push(configure(which, stored, &others, &changes));
                     responders.push(responder);
                 }
+                Proposal::Skip(which, filter, ranges, responder) => {
+                    let is_current = self.log.with_cursor(which, |cursor, _| cursor.filter() == filter) == Ok(true);
+                    if is_current && !changes_filter(&others, which, &filter) {
+                        others.push(Command::Change(which, Change::Skip(ranges)));
+                        responders.push(responder);
+                    }
+                }
                 Proposal::Barrier(responder) => _ = responder.send(Ok(())),
             }
         }
+        SortedBatch { takes, others, responders }
+    }
+
+    /// Plans the takes, commits the batch as one Raft entry, and responds to the callers.
+    ///
+    /// Returns false if share group messages must be recalled next. Either the entry's outcome is unknown, which makes
+    /// consumers give up their messages, or the entry completed a restore, whose cursors name consumers that were never
+    /// connected to this log.
+    async fn propose_batch(&mut self, term: u64, proposals: Vec<Proposal>) -> bool {
+        let SortedBatch { takes, mut others, responders } = self.sort_batch(term, proposals);
 
         // Only acknowledgements precede the takes in the entry. They make room under the limit on pending messages,
         // whereas any other command could invalidate a plan.
@@ -256,6 +276,19 @@ fn leading_accepts(commands: &[Command]) -> usize {
     commands.iter().take_while(|command| matches!(command, Command::Change(_, change) if accepts(change))).count()
 }
 
+/// Whether one of `commands` gives the cursor a subject filter other than `filter`.
+fn changes_filter(commands: &[Command], which: CursorRef, filter: &[String]) -> bool {
+    let differs = |rules: &Rules| match &rules.leases {
+        Some(leases) => leases.subjects != filter,
+        None => !filter.is_empty(),
+    };
+    commands.iter().any(|command| match command {
+        Command::Change(of, Change::Configure(Named(rules))) => *of == which && differs(rules),
+        Command::Change(of, Change::Replace(Named(replacement))) => *of == which && differs(&replacement.rules),
+        _ => false,
+    })
+}
+
 /// Returns the cursor whose long polls must examine it again after this command commits.
 fn cursor_to_signal(command: &Command) -> Option<CursorRef> {
     match command {
@@ -330,7 +363,7 @@ fn configure(which: CursorRef, stored: Rules, earlier: &[Command], changes: &[(S
 
 #[cfg(test)]
 mod tests {
-    use model::stream::{Claim, Receipt, Terms};
+    use model::stream::{Claim, Leases, Receipt, Terms};
 
     use super::*;
 
@@ -352,6 +385,19 @@ mod tests {
             entry_of(vec![claim(0), claim(30), release(0), release(30)], now),
             Payload::command(Tag::StreamBatch, 8_000, storage::codec::encode(&expected))
         );
+    }
+
+    #[test]
+    fn a_skip_is_outdated_only_by_another_filter_for_its_cursor() {
+        let [one, other] = [1, 2].map(|number| CursorRef { number, generation: 9 });
+        let [old, new] = ["a", "b"].map(|subject| vec![subject.to_owned()]);
+        let leases = Box::new(Leases { subjects: new.clone(), ..Leases::default() });
+        let rules = Rules { leases: Some(leases), ..Rules::default() };
+        let entry = [Command::Change(one, Change::Configure(Named(rules)))];
+
+        assert!(changes_filter(&entry, one, &old));
+        assert!(!changes_filter(&entry, one, &new));
+        assert!(!changes_filter(&entry, other, &old));
     }
 
     #[test]

@@ -14,7 +14,6 @@ use model::cursor::ackset::Ranges;
 use model::partition::{Extent, PartitionMachine};
 use model::stream::{Change, Command, Cursor, CursorRef};
 use parking_lot::Mutex;
-use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
 use crate::delivery::cursor_news::CursorNews;
@@ -33,9 +32,6 @@ pub(crate) struct CursorFilters {
     log: Arc<ServedLog>,
     index: Arc<SubjectIndex>,
     news: Arc<CursorNews>,
-    /// Shared by the changes of filters until they commit, and held exclusively while skips are checked and queued. A
-    /// skip for an old filter that commits after the change would drop messages that the new filter matches.
-    changes: RwLock<()>,
     /// When all idle cursors were last advanced. Locked until their skips commit, so that concurrent callers do not
     /// queue the same skips.
     swept: tokio::sync::Mutex<Option<Instant>>,
@@ -51,7 +47,6 @@ impl CursorFilters {
             log,
             index,
             news,
-            changes: RwLock::default(),
             swept: tokio::sync::Mutex::default(),
             filtered: Mutex::default(),
             counted: Mutex::default(),
@@ -61,11 +56,6 @@ impl CursorFilters {
     /// Returns the offset below which all unread messages match the cursor's filter, or `None` if it has not run yet.
     pub(crate) fn position(&self, which: CursorRef) -> Option<i64> {
         self.filtered.lock().get(&which).copied()
-    }
-
-    /// Holds back new skips until the guard is dropped.
-    pub(super) async fn begin_change(&self) -> RwLockReadGuard<'_, ()> {
-        self.changes.read().await
     }
 
     pub(super) fn forget_position(&self, which: CursorRef) {
@@ -122,17 +112,12 @@ impl CursorFilters {
             }
             let upto = matches.rest.start.min(ranges_end);
             let skipped = without(&ranges, matches.offsets.into_iter(), upto);
-            // The filter may have been reconfigured during the search.
-            let unchanged = self.changes.write().await;
+            if skipped != Ranges::default() {
+                self.log.proposals.queue_skip(which, patterns.clone(), skipped).await?;
+            }
+            // The filter may have been reconfigured during the search or the commit.
             if self.log.with_cursor(which, |cursor, _| cursor.filter() != patterns)? {
                 return Err(CallError::Retry);
-            }
-            if skipped != Ranges::default() {
-                let commit = self.log.proposals.queue(Command::Change(which, Change::Skip(skipped)));
-                drop(unchanged);
-                commit.await?;
-            } else {
-                drop(unchanged);
             }
             self.filtered.lock().insert(which, upto);
             tokio::task::yield_now().await;

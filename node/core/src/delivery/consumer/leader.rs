@@ -202,7 +202,6 @@ impl ConsumerLeader {
     /// Commits `change` and restarts the cursor's filter, because the change may leave unread messages that the filter
     /// has not examined.
     async fn change_and_refilter(&self, which: CursorRef, change: Change) -> Result<Outcome> {
-        let _changing = self.filters.begin_change().await;
         let changed = self.log.change(Command::Change(which, change)).await;
         self.filters.forget_position(which);
         changed

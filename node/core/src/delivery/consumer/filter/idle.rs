@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use model::cursor::ackset::Ranges;
 use model::partition::{Extent, PartitionMachine};
-use model::stream::{Change, Command, CursorRef, RetentionPolicy};
+use model::stream::{CursorRef, RetentionPolicy};
 use tokio::time::Instant;
 
 use super::CursorFilters;
@@ -27,6 +27,7 @@ pub(crate) struct IdleCursors {
 
 struct IdleSkip {
     which: CursorRef,
+    filter: Vec<String>,
     ranges: Ranges,
     pins: bool,
 }
@@ -48,7 +49,6 @@ impl CursorFilters {
     async fn skip_idle(&self, delay: Duration) -> Result<IdleCursors> {
         let mut swept = self.swept.lock().await;
         Box::pin(self.news.catch_up()).await;
-        let unchanged = self.changes.write().await;
         let (cursors, mut skips) = self.find_idle()?;
         let mut idle = IdleCursors { cursors, until_due: None };
         if skips.len() > PROMPT_SKIPS_MAX && !delay.is_zero() {
@@ -61,10 +61,9 @@ impl CursorFilters {
         // Interest retention is cheapest if cursors skip in the order of their numbers.
         skips.sort_unstable_by_key(|skip| skip.which);
         let mut commits = Vec::new();
-        for IdleSkip { which, ranges, .. } in skips {
-            commits.push(self.log.proposals.queue(Command::Change(which, Change::Skip(ranges))));
+        for IdleSkip { which, filter, ranges, .. } in skips {
+            commits.push(self.log.proposals.queue_skip(which, filter, ranges));
         }
-        drop(unchanged);
 
         for commit in commits {
             if commit.await.is_err() {
@@ -90,7 +89,7 @@ impl CursorFilters {
                 idle.insert(which);
                 let ranges = Ranges::of(cursor.unread(Extent { start, next: unmatched.end }).take(PAGE_MAX));
                 if ranges != Ranges::default() {
-                    skips.push(IdleSkip { which, ranges, pins: cursor.rules().pins });
+                    skips.push(IdleSkip { which, filter: cursor.filter().to_vec(), ranges, pins: cursor.rules().pins });
                 }
             }
             (idle, skips)
