@@ -255,6 +255,16 @@ impl StreamState {
         Ok(removed)
     }
 
+    /// Removes the records of `from..to`, which lie in the log.
+    fn erase(&mut self, from: i64, to: i64) {
+        if from < to {
+            ledger::count_deletion(self, from, to, ledger::Cause::Intended);
+            self.forget(from, to);
+            self.gone.insert(from, to);
+            self.forget_emptied_runs(from, to);
+        }
+    }
+
     /// Where the log starts if it is cut at `start`: behind the removed records that follow.
     pub(crate) fn move_start(&mut self, start: i64, extent: Extent) -> i64 {
         let start = self.gone.gaps(start, extent.next).next().map_or(extent.next, |(first, _)| first);

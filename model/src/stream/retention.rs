@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::ledger::{self, Cause};
 use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
 use crate::limits;
 use crate::named::is_default;
@@ -260,16 +259,6 @@ impl StreamState {
     /// The number of keys, if the index has every record.
     pub(super) fn keys(&self, extent: Extent) -> Option<u64> {
         (self.indexed_from(extent) <= extent.start).then(|| self.index.key_count() as u64)
-    }
-
-    /// Removes the records of `from..to`, which lie in the log.
-    pub(super) fn erase(&mut self, from: i64, to: i64) {
-        if from < to {
-            ledger::count_deletion(self, from, to, Cause::Intended);
-            self.forget(from, to);
-            self.gone.insert(from, to);
-            self.forget_emptied_runs(from, to);
-        }
     }
 
     /// Removes those records of the ranges that no cursor but a share group's needs.

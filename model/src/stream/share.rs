@@ -171,7 +171,7 @@ impl Cursor {
         around: Around<'_>,
     ) -> Result<(), StreamRefusal> {
         self.release(released, true);
-        self.back_off(released, around.at.leader_ts);
+        back_off(self, released, around.at.leader_ts);
         let spent = released.iter().filter(|range| self.rules().is_spent(range.deliveries));
         let spent: Vec<Position> = spent.flat_map(|range| self.messages_of(*range)).collect();
 
@@ -182,18 +182,6 @@ impl Cursor {
         }
         self.kill(rejected, &[], around)?;
         self.kill(&[], &spent, around)
-    }
-
-    /// Delays the next delivery of released messages. A message whose lease has already ended stays due.
-    fn back_off(&mut self, released: &[LeasedRange], now_ms: i64) {
-        let Some(backoff) = self.share().and_then(|share| share.backoff) else { return };
-        for range in released {
-            if now_ms < range.due_ms && !self.rules().is_spent(range.deliveries) {
-                let due_ms =
-                    now_ms.saturating_add(backoff.delay_ms(u32::try_from(range.deliveries).unwrap_or(u32::MAX)));
-                self.owners.change_range(range.from, range.to, |_, lease| lease.due_ms = due_ms);
-            }
-        }
     }
 
     /// Takes messages from their consumers, makes them due by every clock, and returns their number.
@@ -211,5 +199,16 @@ impl Cursor {
 
     fn messages_of(&self, range: LeasedRange) -> impl Iterator<Item = Position> + '_ {
         (range.from..range.to).filter_map(|offset| Some(Position { offset, id: self.leased(offset)?.0 }))
+    }
+}
+
+/// Delays the next delivery of released messages. A message whose lease has already ended stays due.
+fn back_off(cursor: &mut Cursor, released: &[LeasedRange], now_ms: i64) {
+    let Some(backoff) = cursor.share().and_then(|share| share.backoff) else { return };
+    for range in released {
+        if now_ms < range.due_ms && !cursor.rules().is_spent(range.deliveries) {
+            let due_ms = now_ms.saturating_add(backoff.delay_ms(u32::try_from(range.deliveries).unwrap_or(u32::MAX)));
+            cursor.owners.change_range(range.from, range.to, |_, lease| lease.due_ms = due_ms);
+        }
     }
 }
