@@ -1,6 +1,7 @@
 //! Runs the real Kafka, AMQP, Redis and NATS clients in `tests/clients/*` against three nodes.
 //! One cluster at a time: two cores serve one cluster and one client well.
 
+mod applications;
 mod closed;
 mod closing;
 mod late_end;
