@@ -146,7 +146,7 @@ async fn admit(
         return Err("Secure Connection - TLS Required".to_owned());
     }
     // nats-server without logins ignores a token. The client gains nothing that it would not have without one.
-    let has_token = !options.auth_token.is_empty() && !shared.rooms.image().security().users.is_empty();
+    let has_token = !options.auth_token.is_empty() && !shared.image().security().users.is_empty();
     if has_token || !options.nkey.is_empty() || !options.jwt.is_empty() {
         access.refuse_login(&caller).await;
         return Err(VIOLATION.to_owned());
