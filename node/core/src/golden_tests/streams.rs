@@ -71,43 +71,46 @@ fn calls() {
             Keyed: Call::Keyed { keys: vec![u128::MAX / 3], with_values: true };
             Totals: Call::Totals;
         });
+        cursor_calls(golden);
+    });
+}
 
-        let claim = |of| CursorCall::Claim {
-            claim: ClaimRequest { consumer: name(), of, terms: Terms::default() },
-            token: TOKEN,
-        };
-        let pending = PendingQuery { from: ID, to: Id::MAX, consumer: Some(name()), min_idle_ms: 60_000, count: 10 };
-        let fit = ByteLimit { bytes: 1 << 20, overhead: 300, is_strict: true };
-        let pull = Pull { take: TakeRequest { consumer: name(), count: 100 }, fit, note: 1 << 127 | 2 };
-        let from = CursorStart::Offset(300);
-        variants!(golden, CursorCall {
-            Describe: CursorCall::Describe;
-            Consumers: CursorCall::Consumers { after: Some(name()) };
-            Pending: CursorCall::Pending(pending);
-            Take: CursorCall::Take { take: TakeRequest { consumer: name(), count: 100 }, token: TOKEN };
-            Claim: claim(ClaimTarget::Ids(vec![ID])), claim(ClaimTarget::Scan { from: ID, count: 100, looks: 1_000 });
-            Accept: CursorCall::Accept(vec![ID]);
-            Seek: CursorCall::Seek(CursorStart::Offset(300));
-            Configure: CursorCall::Configure(vec![("pins".to_owned(), "true".to_owned())]);
-            AddConsumer: CursorCall::AddConsumer(name());
-            RemoveConsumer: CursorCall::RemoveConsumer(name());
-            Revive: CursorCall::Revive(300);
-            Close: CursorCall::Close { generation: 70_000 };
-            Pull: CursorCall::Pull { pull: pull.clone(), token: TOKEN };
-            Settle: CursorCall::Settle(vec![Receipt { offset: 300, deliveries: 2, verdict: LeaseVerdict::Accept }]);
-            Skip: CursorCall::Skip(Ranges::of([(5, 300)]));
-            SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
-            GiveBack: CursorCall::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
-            SettleGeneration: CursorCall::SettleGeneration { generation: 70_000, receipts: Vec::new() };
-            TakeOrWait as TakeInLine: CursorCall::TakeOrWait { take: pull.take.clone(), token: TOKEN, waiter_id: WAITER_ID };
-            PullOrWait as PullInLine: CursorCall::PullOrWait { pull: pull.clone(), token: TOKEN, waiter_id: WAITER_ID };
-            AwaitWakeUps as AwaitTurns: CursorCall::AwaitWakeUps { gateway: TOKEN, waiters: vec![(WAITER_ID, 500)] };
-            Leave: CursorCall::Leave { gateway: TOKEN, numbers: vec![5, 300] };
-            AcceptAndDelete: CursorCall::AcceptAndDelete(vec![ID], DeletePolicy::OnlyAcknowledged);
-            ClaimIdle: CursorCall::ClaimIdle { take: pull.take.clone(), min_idle_ms: 60_000, token: TOKEN };
-            Pause: CursorCall::Pause { generation: 70_000, until_ms: Some(NOW) };
-            Replace: CursorCall::Replace { generation: 70_000, from, rules: Named::default() };
-        });
+fn cursor_calls(golden: &mut Golden) {
+    let claim = |of| CursorCall::Claim {
+        claim: ClaimRequest { consumer: name(), of, terms: Terms::default() },
+        token: TOKEN,
+    };
+    let pending = PendingQuery { from: ID, to: Id::MAX, consumer: Some(name()), min_idle_ms: 60_000, count: 10 };
+    let fit = ByteLimit { bytes: 1 << 20, overhead: 300, is_strict: true };
+    let pull = Pull { take: TakeRequest { consumer: name(), count: 100 }, fit, note: 1 << 127 | 2 };
+    let from = CursorStart::Offset(300);
+    variants!(golden, CursorCall {
+        Describe: CursorCall::Describe;
+        Consumers: CursorCall::Consumers { after: Some(name()) };
+        Pending: CursorCall::Pending(pending);
+        Take: CursorCall::Take { take: TakeRequest { consumer: name(), count: 100 }, token: TOKEN };
+        Claim: claim(ClaimTarget::Ids(vec![ID])), claim(ClaimTarget::Scan { from: ID, count: 100, looks: 1_000 });
+        Accept: CursorCall::Accept(vec![ID]);
+        Seek: CursorCall::Seek(CursorStart::Offset(300));
+        Configure: CursorCall::Configure(vec![("pins".to_owned(), "true".to_owned())]);
+        AddConsumer: CursorCall::AddConsumer(name());
+        RemoveConsumer: CursorCall::RemoveConsumer(name());
+        Revive: CursorCall::Revive(300);
+        Close: CursorCall::Close { generation: 70_000 };
+        Pull: CursorCall::Pull { pull: pull.clone(), token: TOKEN };
+        Settle: CursorCall::Settle(vec![Receipt { offset: 300, deliveries: 2, verdict: LeaseVerdict::Accept }]);
+        Skip: CursorCall::Skip(Ranges::of([(5, 300)]));
+        SetRules: CursorCall::SetRules { generation: 70_000, rules: Named::default() };
+        GiveBack: CursorCall::GiveBack(Named(Unsent { token: TOKEN, from: 300 }));
+        SettleGeneration: CursorCall::SettleGeneration { generation: 70_000, receipts: Vec::new() };
+        TakeOrWait as TakeInLine: CursorCall::TakeOrWait { take: pull.take.clone(), token: TOKEN, waiter_id: WAITER_ID };
+        PullOrWait as PullInLine: CursorCall::PullOrWait { pull: pull.clone(), token: TOKEN, waiter_id: WAITER_ID };
+        AwaitWakeUps as AwaitTurns: CursorCall::AwaitWakeUps { gateway: TOKEN, waiters: vec![(WAITER_ID, 500)] };
+        Leave: CursorCall::Leave { gateway: TOKEN, numbers: vec![5, 300] };
+        AcceptAndDelete: CursorCall::AcceptAndDelete(vec![ID], DeletePolicy::OnlyAcknowledged);
+        ClaimIdle: CursorCall::ClaimIdle { take: pull.take.clone(), min_idle_ms: 60_000, token: TOKEN };
+        Pause: CursorCall::Pause { generation: 70_000, until_ms: Some(NOW) };
+        Replace: CursorCall::Replace { generation: 70_000, from, rules: Named::default() };
     });
 }
 

@@ -36,6 +36,15 @@ struct Job {
     log_bytes: u64,
 }
 
+/// Asks the coordinators only if one of the jobs could delete records that a share group pins.
+async fn share_pins_for(log: &Log, jobs: &[Job]) -> SharePins {
+    let image = log.image();
+    if jobs.iter().any(|job| matches!(job.task, Task::Needed) && share_pins::needs_coordinators(&image, &job.local)) {
+        return Box::pin(SharePins::ask(&log.router, &log.peers, &image)).await;
+    }
+    SharePins::default()
+}
+
 impl Log {
     /// Runs the passes that are due. Never returns.
     pub async fn compact(self) {
@@ -56,7 +65,7 @@ impl Log {
                 job.task.is_due(&job.work) && (worth || job.work.overdue)
             });
             jobs.sort_by(|a, b| b.work.dirty_ratio().total_cmp(&a.work.dirty_ratio()));
-            let pins = self.share_pins_for(&jobs).await;
+            let pins = share_pins_for(&self, &jobs).await;
             for job in jobs {
                 if matches!(job.task, Task::Needed) && !pins.are_in_place(&self.image(), &job.local) {
                     continue;
@@ -69,15 +78,6 @@ impl Log {
                 }
             }
         }
-    }
-
-    async fn share_pins_for(&self, jobs: &[Job]) -> SharePins {
-        let image = self.image();
-        if jobs.iter().any(|job| matches!(job.task, Task::Needed) && share_pins::needs_coordinators(&image, &job.local))
-        {
-            return Box::pin(SharePins::ask(&self.router, &self.peers, &image)).await;
-        }
-        SharePins::default()
     }
 
     /// The job for a partition led here, if its topic is compacted, it has too many aborted transactions, a cursor
