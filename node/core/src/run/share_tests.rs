@@ -44,7 +44,11 @@ impl Scene {
     }
 
     async fn on(disk: SimDisk) -> Self {
-        let scene = Self::of(serving(disk).await);
+        Self::set_up(serving(disk).await).await
+    }
+
+    async fn set_up(node: Node) -> Self {
+        let scene = Self::of(node);
         scene.create_topic("orders", JOBS.topic).await;
         scene.create_group().await;
         scene

@@ -111,7 +111,11 @@ pub(super) async fn use_until_it_serves(rooms: &Rooms) {
 }
 
 pub(super) async fn serving(disk: SimDisk) -> Node {
-    let node = start_on(disk).await;
+    serving_with(disk, Arc::new(SystemClock::new())).await
+}
+
+pub(super) async fn serving_with(disk: SimDisk, clock: Arc<dyn Clock>) -> Node {
+    let node = start_with(Arc::new(OneDisk(disk)), clock, Extras::default()).await;
     timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
     node
 }

@@ -1,11 +1,29 @@
 //! The delay before a released record is delivered again.
+use tokio::time::Instant;
+
 use super::*;
+use crate::run::tests::serving_with;
+use crate::seams::Clock;
 
 const RELEASE: LeaseVerdict = LeaseVerdict::Release { delay_ms: 0 };
 
+/// Delays end by the wall clock, which must therefore follow the runtime's paused time.
+struct RuntimeClock(Instant);
+
+impl Clock for RuntimeClock {
+    fn wall_ms(&self) -> i64 {
+        1_800_000_000_000 + self.monotonic().as_millis() as i64
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_waiting_fetch_gets_a_released_record_after_a_growing_delay() {
-    let scene = Scene::new().await;
+    let clock = Arc::new(RuntimeClock(Instant::now()));
+    let scene = Scene::set_up(serving_with(SimDisk::new(1), clock).await).await;
     scene.configure("flotilla.retry.backoff.ms", "2000").await;
     scene.configure("flotilla.retry.backoff.max.ms", "9000").await;
     let session = scene.started().await;
@@ -35,7 +53,8 @@ async fn a_waiting_fetch_gets_a_released_record_after_a_growing_delay() {
 #[tokio::test(start_paused = true)]
 async fn the_delay_after_a_disconnect_survives_a_restart_and_blocks_no_other_record() {
     let disk = SimDisk::new(1);
-    let scene = Scene::on(disk.clone()).await;
+    let clock = Arc::new(RuntimeClock(Instant::now()));
+    let scene = Scene::set_up(serving_with(disk.clone(), clock.clone()).await).await;
     scene.configure("flotilla.retry.backoff.ms", "30000").await;
     let session = scene.started().await;
     scene.append(JOBS).await;
@@ -48,7 +67,7 @@ async fn the_delay_after_a_disconnect_survives_a_restart_and_blocks_no_other_rec
     drop(rooms);
     node.stop().await;
 
-    let scene = Scene::of(serving(disk).await);
+    let scene = Scene::of(serving_with(disk, clock).await);
     settle().await;
     let session = scene.session();
     assert_eq!(acquire(&session, JOBS).await, [(1, 1)]);
