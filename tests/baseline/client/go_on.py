@@ -31,7 +31,7 @@ def produce_on() -> None:
     """As each idempotent producer: its last batch once more, which changes nothing, and the next one."""
     stop = end("idempotent", 0, LATEST)
     for known, (epoch, last, _) in producers("idempotent", 0).items():
-        again = batch(some(3), producer=(int(known), epoch, last - 2))
+        again = batch(some(3, 0, 0, f"producer {known} again"), producer=(int(known), epoch, last - 2))
         assert append("idempotent", 0, again) < stop, "a batch that came before was taken again"
         assert append("idempotent", 0, batch(some(1), producer=(int(known), epoch, last + 1))) == stop
         stop += 1
