@@ -75,7 +75,7 @@ run({
     await v1("cursors/emails/audit/rules", { set: { "delivery.limit": "3" } });
     await open("queue?queue=emails", 1);
     await page.locator("main header").getByText("Cursors").click();
-    const audit = ["audit", "24", "cursor", "queue emails", "0", "24", "0", "0"];
+    const audit = ["audit", "24", "cursor", "queue emails", "0", "24", "0", "0", "0"];
     await becomes(async () => (await rows()).map((row) => row.toSpliced(2, 1)), [audit]);
     await open("topic?topic=emails", 2);
     await click("audit");

@@ -76,10 +76,8 @@ fn calls() {
 }
 
 fn cursor_calls(golden: &mut Golden) {
-    let claim = |of| CursorCall::Claim {
-        claim: ClaimRequest { consumer: name(), of, terms: Terms::default() },
-        token: TOKEN,
-    };
+    let claim =
+        |of| CursorCall::Claim { claim: ClaimRequest { consumer: name(), of, terms: Terms::default() }, token: TOKEN };
     let pending = PendingQuery { from: ID, to: Id::MAX, consumer: Some(name()), min_idle_ms: 60_000, count: 10 };
     let fit = ByteLimit { bytes: 1 << 20, overhead: 300, is_strict: true };
     let pull = Pull { take: TakeRequest { consumer: name(), count: 100 }, fit, note: 1 << 127 | 2 };
