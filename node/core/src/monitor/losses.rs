@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 
 use super::consumer::{ConsumedLog, ConsumerKind, ConsumerStatus};
 
-/// Messages that a consumer has not processed, and will not receive again by itself.
+/// Messages that a consumer has not processed, and that are not redelivered automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Unprocessed {
     /// The name of the group, the queue or the cursor.
