@@ -135,7 +135,7 @@ def shares(cluster: Cluster, size: int) -> None:
         joining[:] = [member for member in joining if not accepts(member, 0.01)]
         return not joining
 
-    config = {**kafka, "share.acknowledgement.mode": "explicit"}
+    config = {**kafka, "share.acknowledgement.mode": "explicit", "log_level": 0}
     joining = [ShareConsumer({**config, "group.id": f"group-{number}"}) for number in range(size + 1)]
     worker, *others = joining
     for member in joining:
