@@ -1,0 +1,1 @@
+//! Shows Avro and Protobuf messages as JSON.
