@@ -42,6 +42,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
                 nodes.push(compare::Node {
                     file: file.display().to_string(),
                     is_secure: loaded.settings.security.is_secure,
+                    initial_credentials: loaded.settings.security.initial_credentials,
                     kafka_extra: loaded.settings.kafka_extra.listeners(),
                     config: loaded.settings.node,
                 });

@@ -225,6 +225,12 @@ pub async fn run(options: &Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The text of a contexts file whose only context is the current one.
+pub fn file_with_one(name: &str, bootstrap: String, admin: String, login: Login) -> anyhow::Result<String> {
+    let contexts = BTreeMap::from([(name.to_owned(), Addresses { bootstrap, admin, login })]);
+    Ok(toml::to_string(&Contexts { in_use: Some(name.to_owned()), contexts })?)
+}
+
 fn ls(format: Format, contexts: &Contexts) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for (name, addresses) in &contexts.contexts {

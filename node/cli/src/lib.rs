@@ -18,6 +18,7 @@ mod context;
 mod cursor;
 pub mod dev;
 pub mod group;
+mod init;
 pub mod leader;
 pub mod node;
 pub mod operation;
@@ -70,6 +71,11 @@ enum Command {
   flotilla dev --nodes 1 --ephemeral
   flotilla dev --kafka-port 19092 --amqp-port 15672")]
     Dev(dev::Options),
+    /// Write the configuration and the credentials of a new secure cluster
+    #[command(after_help = "Examples:
+  flotilla init --hosts node1,node2,node3 --out prod
+  flotilla init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --out prod --admin-user ann")]
+    Init(init::Options),
     /// Run one node
     #[command(after_help = "Examples:
   flotilla server --config /etc/flotilla/node.toml
@@ -194,6 +200,7 @@ pub fn main(doors: Doors) -> ExitCode {
     let asks_nobody = matches!(
         cli.command,
         Command::Dev(_)
+            | Command::Init(_)
             | Command::Server(_)
             | Command::Check(_)
             | Command::Completion { .. }
@@ -253,6 +260,7 @@ fn log_in(root: &ArgMatches) -> anyhow::Result<()> {
 fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
     match command {
         Command::Dev(options) => on_runtime(dev::run(options)),
+        Command::Init(options) => on_runtime(init::run(options)),
         Command::Server(options) => server::run(options, doors),
         Command::Topic(options) => on_runtime(topic::run(options)),
         Command::Queue(options) => on_runtime(queue::run(options)),

@@ -70,6 +70,7 @@ use crate::seams::tls;
 
 pub use authorize::Forbidden;
 pub use caller::{Caller, Principal};
+pub use certificate::generate_authority;
 pub use expressions::check_expressions;
 pub(crate) use family::Family;
 pub use insecure_clients::InsecureClientGuard;

@@ -4,6 +4,7 @@
 mod archive;
 pub mod compare;
 pub mod error;
+mod initial_credentials;
 pub mod kafka_extra;
 pub mod keys;
 pub mod load;
@@ -18,6 +19,7 @@ pub mod units;
 pub mod users;
 
 pub use archive::{ArchiveConfig, ArchivePlace};
+pub use initial_credentials::InitialCredentials;
 pub use kafka_extra::ExtraListener;
 pub use secret::Secret;
 pub use security::{Security, UserFrom};

@@ -71,6 +71,11 @@ pub struct Login {
 }
 
 impl Login {
+    /// A login with a password, over TLS.
+    pub fn with_files(user: &str, password_file: PathBuf, ca: PathBuf) -> Self {
+        Self { user: Some(user.to_owned()), password_file: Some(password_file), ca: Some(ca), ..Self::default() }
+    }
+
     /// Takes the password from the environment, and makes the paths hold in any folder.
     pub fn completed(mut self) -> anyhow::Result<Self> {
         self.password = std::env::var(PASSWORD).ok().filter(|_| self.password_file.is_none());

@@ -178,7 +178,7 @@ impl Access {
                 shown.issuer.as_ref() == Some(&authority.name) && (RENEWED_DAYS..=ISSUED_DAYS).contains(&days_left)
             };
             if !state.shown.as_ref().is_some_and(is_good) {
-                let issued = tls::issue(authority, &self.host_names(), self.valid_for(ISSUED_DAYS));
+                let issued = tls::issue(authority, &self.host_names(), valid_for(self.clock().wall_ms(), ISSUED_DAYS));
                 match issued.and_then(|identity| Shown::new(&identity, &state.files, Some(authority))) {
                     Ok(shown) => state.shown = Some(shown),
                     Err(error) => self.warn(&error),
@@ -193,7 +193,7 @@ impl Access {
     /// # Errors
     /// The build has no TLS.
     pub(crate) fn new_authority(&self) -> Result<Authority, tls::Error> {
-        tls::new_authority(format!("Flotilla CA {:016x}", rand::random::<u64>()), self.valid_for(AUTHORITY_DAYS))
+        generate_authority(self.clock().wall_ms())
     }
 
     /// Reads the files again and again.
@@ -260,12 +260,6 @@ impl Access {
         (epoch_ms(time) - self.clock().wall_ms()).div_euclid(DAY_MS)
     }
 
-    /// Begins a day early, for clients whose clocks are behind.
-    fn valid_for(&self, days: i64) -> std::ops::Range<i64> {
-        let now = self.clock().wall_ms();
-        now - DAY_MS..now + days * DAY_MS
-    }
-
     /// Every name and address by which clients may reach this node.
     fn host_names(&self) -> Vec<String> {
         let listeners = &self.config().listeners;
@@ -278,6 +272,19 @@ impl Access {
         }
         names.into_iter().collect()
     }
+}
+
+/// Generates a CA for a cluster.
+///
+/// # Errors
+/// The build has no TLS.
+pub fn generate_authority(now_ms: i64) -> Result<Authority, tls::Error> {
+    tls::new_authority(format!("Flotilla CA {:016x}", rand::random::<u64>()), valid_for(now_ms, AUTHORITY_DAYS))
+}
+
+/// Begins a day early, for clients whose clocks are behind.
+fn valid_for(now_ms: i64, days: i64) -> std::ops::Range<i64> {
+    now_ms - DAY_MS..now_ms + days * DAY_MS
 }
 
 fn epoch_ms(time: DateTime) -> i64 {

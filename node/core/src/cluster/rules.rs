@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use super::{Cluster, NotSecured, SecuritySwitch};
 use crate::access::{AccessDecision, Caller, CheckedResource, Family, Guarded, Remedy, placed, remedies};
 use crate::base::Gathered;
+use crate::config::InitialCredentials;
 use crate::rpc::requests;
 use crate::rpc::security::{InsecureClient, Lack};
 
@@ -202,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// What a founder adds to a new cluster: with `secure`, a CA and closed doors.
+    /// The security settings with which a `secure` cluster starts. The controller applies them together, and only once.
     pub(super) fn first_security(&self, level: i16) -> Vec<SecurityChange> {
         if !self.access().settings().is_secure {
             return Vec::new();
@@ -215,8 +216,11 @@ impl Cluster {
         if Level::V5.require(level).is_ok() {
             changes.push(SecurityChange::MakeStrict);
         }
-        // Without a CA the node is not ready, and says what to do.
-        changes.extend(self.access().new_authority().ok().map(SecurityChange::FirstAuthority));
+        match InitialCredentials::decode(&self.access().settings().initial_credentials) {
+            Some(credentials) => changes.extend(credentials.into_changes()),
+            // Without a CA the node is not ready, and says what to do.
+            None => changes.extend(self.access().new_authority().ok().map(SecurityChange::FirstAuthority)),
+        }
         changes
     }
 }

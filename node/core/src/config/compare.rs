@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::{Config, ExtraListener};
+use super::{Config, ExtraListener, Secret};
 
 /// The configuration of one node.
 pub struct Node {
@@ -14,6 +14,7 @@ pub struct Node {
     pub config: Config,
     /// The setting `secure`.
     pub is_secure: bool,
+    pub initial_credentials: Secret,
     pub kafka_extra: Vec<ExtraListener>,
 }
 
@@ -61,6 +62,7 @@ fn lacking_listeners(nodes: &[Node]) -> Vec<String> {
 
 fn broken_rules(one: &Node, other: &Node) -> impl Iterator<Item = &'static str> {
     let is_only_one_secure = one.is_secure != other.is_secure;
+    let credentials_differ = one.initial_credentials != other.initial_credentials;
     let advertised = |node: &Node| -> BTreeSet<String> {
         node.kafka_extra.iter().filter_map(|extra| extra.listener.advertise.clone()).collect()
     };
@@ -81,6 +83,7 @@ fn broken_rules(one: &Node, other: &Node) -> impl Iterator<Item = &'static str> 
         (share_extra_address, "advertise.kafka_extra must differ"),
         (!accepts(one, other) || !accepts(other, one), "cluster.secret must be the same"),
         (is_only_one_secure, "secure must be the same"),
+        (both_found && credentials_differ, "cluster.initial_credentials must be the same"),
         (both_name_cluster && one.cluster_id != other.cluster_id, "cluster_id must be the same"),
         (both_found && one.bootstrap_expect != other.bootstrap_expect, "bootstrap_expect must be the same"),
         (

@@ -19,8 +19,15 @@ use super::settings::Settings;
 use super::units::Raw;
 
 /// Settings whose values are not repeated in a message.
-const SECRETS: [&str; 6] =
-    ["cluster.secret_accepted", "cluster.secret", "admin.token", "amqp.users", "archive.to", "archive.endpoint"];
+const SECRETS: [&str; 7] = [
+    "cluster.initial_credentials",
+    "cluster.secret_accepted",
+    "cluster.secret",
+    "admin.token",
+    "amqp.users",
+    "archive.to",
+    "archive.endpoint",
+];
 
 /// Where a value was read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

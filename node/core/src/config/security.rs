@@ -12,6 +12,8 @@ use super::units::{Raw, Setting};
 pub struct Security {
     /// The node requires TLS and logins whatever the cluster's switches say, and a cluster that it founds is closed.
     pub is_secure: bool,
+    /// Encoded [`super::InitialCredentials`] for a cluster that this node bootstraps, unless empty.
+    pub initial_credentials: Secret,
     /// `/metrics` needs neither TLS nor a login.
     pub has_public_metrics: bool,
     /// `/varz` and `/jsz` need neither TLS nor a login.
@@ -36,6 +38,7 @@ impl Default for Security {
     fn default() -> Self {
         Self {
             is_secure: false,
+            initial_credentials: Secret::default(),
             has_public_metrics: false,
             has_public_nats_monitoring: false,
             certificate: None,

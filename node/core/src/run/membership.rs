@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::{Command, Outcome};
+use model::level::Level;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
 
@@ -93,6 +94,13 @@ async fn register(parts: &Parts, roster: &Roster) {
         tracing::error!(%refusal, "the controller rejected this node's registration");
         membership.send_replace(Membership::Refused(refusal.to_string()));
         return;
+    }
+
+    // The node serves no client before the cluster has adopted the initial credentials. The administrator already has
+    // the password, and clients take a rejected password as final.
+    let is_forming = founders > 0 && !rooms.image().settings.has(Level::V4);
+    if is_forming && !rooms.access.settings().initial_credentials.is_empty() {
+        Box::pin(rooms.cluster.clone().begin_storage(rooms.peers.directory().storage())).await;
     }
 
     // A member serves clients and stamps their records, which a slow clock would make look old.

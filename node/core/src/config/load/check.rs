@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Loaded, Problem};
 use crate::config::kafka_extra::{EXTRA_LISTENERS_MAX, KafkaExtra, Named};
 use crate::config::units::{ByteSize, HostPort, show_duration};
-use crate::config::{Listeners, Secret};
+use crate::config::{InitialCredentials, Listeners, Secret};
 
 const EXTRA: &str = "listeners.kafka_extra";
 const ADVERTISE_EXTRA: &str = "advertise.kafka_extra";
@@ -88,6 +88,14 @@ impl Findings<'_> {
         self.expect(!(security.is_secure && is_unlocked), "secure", || {
             "cannot be set together with insecure, or with cluster.secret_accepted = \"none\"".to_owned()
         });
+
+        if !security.initial_credentials.is_empty() {
+            let key = "cluster.initial_credentials";
+            self.expect(security.is_secure, key, || "requires secure = true".to_owned());
+            self.expect(InitialCredentials::decode(&security.initial_credentials).is_some(), key, || {
+                "the value is damaged; copy it again from the file that `flotilla init` wrote".to_owned()
+            });
+        }
 
         let has_certificate = security.certificate.is_some();
         let has_key = security.key.is_some();
