@@ -76,7 +76,10 @@ struct Closed {
 
 impl Closed {
     fn start(settings: &[&str]) -> Self {
-        let mut servers = Servers::new(1, settings);
+        Self::of(Servers::new(1, settings))
+    }
+
+    fn of(mut servers: Servers) -> Self {
         servers.start_all();
         servers.ready_within(Duration::from_secs(60));
         let closed = Self { ca: servers.home.path().join("ca.pem"), servers };
@@ -236,4 +239,24 @@ fn clients_are_served_or_refused_as_the_acls_say() {
         scope.spawn(|| succeeds(&mut node.client("rights", SCRAM_256), ""));
         kafka_acls_adds_lists_and_removes(node);
     });
+}
+
+fn run_connect_examples(languages: &[&str]) {
+    let _turn = crate::turn();
+    let node = Closed::of(Servers::new(1, &[]).with_redis().with_nats());
+    let mut command = Command::new(repository().join("tests/clients/run"));
+    command.arg("--connect").args(languages).env("FLOTILLA_ADMIN", node.servers.nodes[0].admin().to_string());
+    succeeds(node.aim(&mut command, SCRAM_256), "");
+}
+
+#[test]
+#[ignore = "test-all: needs java and node"]
+fn the_connect_page_has_working_scripts_for_a_secure_cluster() {
+    run_connect_examples(&["Python", "JavaScript", "Shell"]);
+}
+
+#[test]
+#[ignore = "test-long: needs go, java and node"]
+fn the_connect_page_has_working_go_and_java_for_a_secure_cluster() {
+    run_connect_examples(&["Go", "Java"]);
 }

@@ -113,6 +113,18 @@ run({
     }
   },
 
+  async "produce a tombstone, which differs from an empty value"(t) {
+    await v1("topics", { name: "prices", partitions: 1 });
+    const end = async () => (await t.admin.fetchTopicOffsets("prices"))[0].high;
+    for (const [offset, label, plan] of [[0, "the body", "this record"], [1, "null (tombstone)", "a tombstone"]]) {
+      await t.open("topic?topic=prices");
+      await act(t, "Produce", { key: "k", content: { label } }, `Appends ${plan}`, end, `${offset}`, `${offset + 1}`);
+    }
+    await t.open("records?topic=prices");
+    await t.reloading(async () => assert.deepEqual(await t.page.locator("td.value").allInnerTexts(), ["null", ""]));
+    await t.admin.deleteTopics({ topics: ["prices"], timeout: 60_000 });
+  },
+
   async "neither a link nor a plain form nor another origin confirms"() {
     const path = address("delete-topic?topic=audit&step=do");
     const post = async (headers) =>

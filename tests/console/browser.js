@@ -20,7 +20,10 @@ function helpers(page) {
       await page.waitForLoadState();
     },
     async fill(fields) {
-      for (const [name, value] of Object.entries(fields)) await page.locator(`[name="${name}"]:visible`).fill(value);
+      for (const [name, value] of Object.entries(fields)) {
+        const field = page.locator(`[name="${name}"]:visible`);
+        await (value.label ? field.selectOption(value) : field.fill(value));
+      }
     },
     // For pages that do not renew themselves, and so keep what a change of leader did to them.
     reloading: (check) =>

@@ -183,7 +183,8 @@ run({
   async "a queue's consumer leads to its connection, and that to its node"({ open, click, rows, sees, card }) {
     await open("queue?queue=emails", 1);
     await card("Consumers").locator("tbody a").click();
-    await becomes(() => rows("Channels"), [["shop amqplib", "1", "5", "5", "1", "0", "confirms"]]);
+    const { peer_port } = (await v1("connections")).find(({ client }) => client.connection_name === "shop");
+    await becomes(() => rows("Channels"), [[`shop amqplib 127.0.0.1:${peer_port}`, "1", "5", "5", "1", "0", "confirms"]]);
     await becomes(async () => (await rows("Consumers")).map((row) => row.slice(0, 2)), [["mailer", "emails"]]);
     await click("Connections");
     await eventually(async () => assert((await rows()).some(([, protocol]) => protocol === "kafka")));
@@ -239,6 +240,17 @@ run({
     await open("reset-group?group=billing&position=0&step=plan");
     await reloading(async () => assert.match(await page.innerText("main"), /has 2 members .*stop them first/));
     members.forEach((member) => member.kill());
+  },
+
+  async "spaces around a name are visible"({ page, open, channel }) {
+    const name = " padded name ";
+    await channel.assertQueue(name);
+    for (const [path, within] of [["queues?q=padded", "tbody"], [`queue?queue=${encodeURIComponent(name)}`, "h1"]]) {
+      await open(path);
+      const marks = page.locator(`${within} .space`);
+      await becomes(() => marks.evaluateAll((all) => all.map((mark) => mark.offsetWidth > 0)), [true, true]);
+    }
+    await channel.deleteQueue(name);
   },
 
   async "markup in names, keys, headers, tags and bodies is text"({ page, open, reloading, channel, producer }) {
@@ -309,6 +321,8 @@ run({
       "produce?topic=__consumer_offsets&step=plan": "is internal",
       "configure-topic?topic=orders&configs=colour=red&step=plan": "Unknown topic config name: colour",
       "configure-topic?topic=orders&configs=retention.hours=1&step=plan": "use retention.ms=3600000",
+      "produce?topic=orders&content=null (tombstone)&step=plan": "needs a key and an empty body",
+      "produce?topic=orders&content=null (tombstone)&key=k&body=b&step=plan": "needs a key and an empty body",
       "publish?key=nowhere&step=plan": "cannot be routed to any queue",
       "node?node=9": "There is no node",
       "connection?connection=none": "There is no connection",

@@ -10,7 +10,7 @@ use super::assets;
 use super::failure::Failure;
 use super::request::Request;
 use super::text::url;
-use super::widgets::problem;
+use super::widgets::{problem, spaced};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const HTMX_CONFIG: &str = r#"{"history":false,"includeIndicatorCSS":false,"morphIgnore":["data-htmx-powered","open"]}"#;
@@ -142,7 +142,7 @@ impl Page {
                             div #renew hidden hx-get=(here) hx-trigger="every 2s" hx-sync="this:drop"
                                 hx-select="#content" hx-target="#content" hx-swap="outerMorph" {}
                         }
-                        header { h1 { (self.title) } div.controls { (self.controls) } }
+                        header { h1 { (spaced(&self.title)) } div.controls { (self.controls) } }
                         (self.body)
                     }
                     footer {

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::request::Request;
 use super::text::{at_least, count, known, rate, url};
-use super::widgets::badge;
+use super::widgets::{badge, spaced};
 
 /// In the order of `PeekState`; also classes of the style sheet.
 pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "settled"];
@@ -94,7 +94,7 @@ fn column(counts: StateCounts) -> Markup {
 pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
     let image = request.rooms.image();
     let node = |kind: &str, name: &str| {
-        html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (name) } }
+        html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (spaced(&name)) } }
     };
     html! {
         @for from_one in bindings.chunk_by(|one, other| one.source == other.source) {
@@ -104,7 +104,7 @@ pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbin
                     @let subject = image.subject_of(vhost, binding);
                     li {
                         span.edge { code {
-                            (subject.unwrap_or(&binding.key))
+                            (spaced(&subject.unwrap_or(&binding.key)))
                             @for (name, value) in binding.arguments.iter() { " " (name) "=" (value) }
                         } }
                         @match &binding.destination {

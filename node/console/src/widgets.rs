@@ -1,5 +1,6 @@
 //! The pieces that pages are made of.
 
+use std::fmt::Display;
 use std::ops::Range;
 
 use maud::{Markup, Render, html};
@@ -104,9 +105,27 @@ pub fn narrowed(request: &Request, name: &str, words: &str) -> Markup {
     }
 }
 
+/// A name with its whitespace highlighted, except for single spaces between words. A browser would hide the rest, so
+/// that different names would look the same.
+pub fn spaced(name: &dyn Display) -> Markup {
+    let letters: Vec<char> = name.to_string().chars().collect();
+    let runs = letters.chunk_by(|left, right| left.is_whitespace() == right.is_whitespace());
+    let runs: Vec<String> = runs.map(|run| run.iter().collect()).collect();
+    html! {
+        @for (index, run) in runs.iter().enumerate() {
+            @let is_between_words = run == " " && index > 0 && index + 1 < runs.len();
+            @if run.trim().is_empty() && !is_between_words {
+                span.space title="The name contains whitespace here" { (run) }
+            } @else {
+                (run)
+            }
+        }
+    }
+}
+
 /// A link to the topic or group of this name.
 pub fn link(kind: &str, name: &str) -> Markup {
-    html! { a.name href=(url(kind, &[(kind, name)])) { (name) } }
+    html! { a.name href=(url(kind, &[(kind, name)])) { (spaced(&name)) } }
 }
 
 /// The log of Redis' strings has no page.
@@ -116,13 +135,13 @@ pub fn partition_link(topic: &str, index: PartitionIndex) -> Markup {
 
 pub fn queue_link(queue: &Queue) -> Markup {
     html! {
-        a.name href=(queue_url("queue", queue)) { (queue.name) }
-        @if queue.vhost != DEFAULT_VHOST { span.faint { " in " (queue.vhost) } }
+        a.name href=(queue_url("queue", queue)) { (spaced(&queue.name)) }
+        @if queue.vhost != DEFAULT_VHOST { span.faint { " in " (spaced(&queue.vhost)) } }
     }
 }
 
 pub fn cursor_link(cursor: &NamedCursorReport) -> Markup {
-    html! { a.name href=(cursor_url("cursor", cursor)) { (cursor.name) } }
+    html! { a.name href=(cursor_url("cursor", cursor)) { (spaced(&cursor.name)) } }
 }
 
 pub fn leader(node: Option<NodeId>) -> Markup {

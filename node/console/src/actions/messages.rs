@@ -12,16 +12,17 @@ use node_core::queues::publication::PublishRequest;
 use serde_json::json;
 use wire::amqp::Properties;
 
-use super::Field::{self, Keys, Line, Lines};
+use super::Field::{self, Choice, Keys, Line, Lines};
 use super::{Action, Step, keys};
 use crate::failure::{Failure, Result};
 use crate::request::Request;
 use crate::settings;
 use crate::text::{counted, queue_url, record_url};
-use crate::widgets::{ROWS, queue_link};
+use crate::widgets::{ROWS, queue_link, spaced};
 
 /// AMQP's delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
+const TOMBSTONE: &str = "null (tombstone)";
 const HEADERS: Field = Lines("headers", "Headers", "Enter one name=value pair per line.");
 const BODY: Field = Lines("body", "Body", "");
 
@@ -35,6 +36,7 @@ pub(super) const ACTIONS: &[Action] = &[
             Line("key", "Key", "Leave empty for no key."),
             HEADERS,
             BODY,
+            Choice("content", "Value", &["the body", TOMBSTONE]),
         ],
         run: |request| Box::pin(produce(request)),
     },
@@ -55,15 +57,29 @@ pub(super) const ACTIONS: &[Action] = &[
 
 async fn produce(request: &Request) -> Result<Step> {
     let topic = request.topic()?;
+    let is_tombstone = request.text("content") == TOMBSTONE;
+    if is_tombstone && (request.given("key").is_none() || request.given("body").is_some()) {
+        return Err(Failure::invalid("a tombstone needs a key and an empty body"));
+    }
+
     let record = request.rooms.log.admit_record(&NewRecord {
         topic: request.authorize(Write, topic.clone())?,
         writer: &request.caller,
         partition: request.number("partition")?,
         key: request.given("key").map(str::as_bytes),
-        value: Some(request.text("body").as_bytes()),
+        value: if is_tombstone { None } else { Some(request.text("body").as_bytes()) },
         headers: request.pairs("headers")?,
     })?;
     let partition = record.partition();
+    if is_tombstone && !request.is_confirmed() {
+        return Ok(Step::Warning(html! {
+            p {
+                "Appends a tombstone to partition " (partition) " of " (topic.name) ". If the topic is compacted, "
+                "compaction deletes the partition's earlier records with the key "
+                code { (spaced(&request.text("key"))) } "."
+            }
+        }));
+    }
     if !request.is_confirmed() {
         return Ok(Step::Plan(html! {
             p {

@@ -8,7 +8,7 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::text::{count, optional, sentence, time};
-use crate::widgets::{card, filter, incomplete, numbers, problem};
+use crate::widgets::{card, filter, incomplete, numbers, problem, spaced};
 
 const KINDS: [Kind; 7] =
     [Kind::Topic, Kind::Group, Kind::TransactionalId, Kind::Cluster, Kind::Queue, Kind::Exchange, Kind::Vhost];
@@ -69,7 +69,7 @@ fn refused(request: &Request, mut missing: Vec<MissingRight>) -> Markup {
     let rows = html! {
         @for one in missing {
             tr {
-                td { (one.user) }
+                td { (spaced(&one.user)) }
                 td.notes { (one.action) }
                 td.notes {
                     (reason(&one.why, one.command.as_deref()))
@@ -166,5 +166,5 @@ fn texts<'a, const COLUMNS: usize>(
     let matches = request.filter();
     let mut listing = Listing::new(request, name, heads);
     let rows = listing.page(rows.filter(|row| row.iter().any(|text| matches(text))), |row| row.map(Key::text));
-    listing.table(empty, html! { @for row in rows { tr { @for text in row { td { (text) } } } } })
+    listing.table(empty, html! { @for row in rows { tr { @for text in row { td { (spaced(&text)) } } } } })
 }

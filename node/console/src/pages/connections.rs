@@ -13,7 +13,7 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::text::{ABSENT, at_least, bytes, count, duration, known, node_url, optional, time, url};
-use crate::widgets::{badge, button, card, fields, filter, incomplete, narrowed, numbers, queue_link, table};
+use crate::widgets::{badge, button, card, fields, filter, incomplete, narrowed, numbers, queue_link, spaced, table};
 
 /// The users that stand above the list.
 const BUSIEST: usize = 5;
@@ -53,8 +53,8 @@ pub async fn list(request: &Request) -> Result<Page> {
                 td { (link(connection)) }
                 td { (it.protocol) }
                 td { (badge(tone, state)) }
-                td { (or_absent(&connection.user)) }
-                td { (or_absent(&connection.vhost)) }
+                td { (spaced(&or_absent(&connection.user))) }
+                td { (spaced(&or_absent(&connection.vhost))) }
                 td.time { a href=(node_url("node", connection.node)) { "node " (connection.node) } }
                 (numbers(&[size(it, |traffic| traffic.rate_in), size(it, |traffic| traffic.rate_out), throttled(it)]))
                 td.time { (time(connection.connected_ms)) }
@@ -79,7 +79,7 @@ fn busiest_users(users: &[UserTraffic<'_>]) -> Markup {
         @for sum in users.iter().take(BUSIEST) {
             @let rate = |rate: u64| if sum.partial { at_least(bytes(rate)) } else { bytes(rate) };
             tr {
-                td.name { (or_absent(sum.user)) }
+                td.name { (spaced(&or_absent(sum.user))) }
                 (numbers(&[count(sum.connections), rate(sum.traffic.rate_in), rate(sum.traffic.rate_out)]))
                 (numbers(&[duration(sum.traffic.throttled_ms)]))
                 td { (link(&sum.busiest.connection)) }
@@ -212,7 +212,7 @@ fn consumer_table(request: &Request, all: &Channels) -> Markup {
     let rows = html! {
         @for (tag, queue, channel, consumer) in consumers {
             tr {
-                td.name { (tag) }
+                td.name { (spaced(&tag)) }
                 td { (queue_link(queue)) }
                 (numbers(&[count(channel), consumer.priority.to_string(), optional(consumer.max_rate.map(count))]))
                 td { span.badges {
@@ -237,13 +237,18 @@ fn wanted(request: &Request) -> impl Fn(&ConnectionReport) -> bool + use<> {
 /// The name that the client gave its connection, or else its address.
 fn client(connection: &ConnectionReport) -> String {
     let given = connection.client.get("connection_name").filter(|name| !name.trim().is_empty());
-    given.cloned().unwrap_or_else(|| format!("{}:{}", connection.peer_host, connection.peer_port))
+    given.cloned().unwrap_or_else(|| address(connection))
+}
+
+fn address(connection: &ConnectionReport) -> String {
+    format!("{}:{}", connection.peer_host, connection.peer_port)
 }
 
 fn link(connection: &ConnectionReport) -> Markup {
     html! {
-        a.name href=(url("connection", &[("connection", &connection.name)])) { (client(connection)) }
+        a.name href=(url("connection", &[("connection", &connection.name)])) { (spaced(&client(connection))) }
         @if let Some(product) = connection.client.get("product") { " " span.faint.name { (product) } }
+        @if client(connection) != address(connection) { " " span.faint.name { (address(connection)) } }
     }
 }
 

@@ -9,7 +9,7 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::text::{ABSENT, at_least, count, known, url};
-use crate::widgets::{badge, filter, incomplete, lag_cells, narrowed, numbers};
+use crate::widgets::{badge, filter, incomplete, lag_cells, narrowed, numbers, spaced};
 
 /// The addresses `groups` and `cursors` show a part of the list.
 pub async fn list(request: &Request) -> Result<Page> {
@@ -81,7 +81,7 @@ pub fn address(name: &str, kind: ConsumerKind, log: Option<&ConsumedLog>) -> Str
 /// The cells under the heads Consumer, Lag, Behind and Kind.
 pub fn cells(consumer: &ConsumerStatus) -> Markup {
     html! {
-        td { a.name href=(address(&consumer.name, consumer.kind, consumer.log.as_ref())) { (consumer.name) } }
+        td { a.name href=(address(&consumer.name, consumer.kind, consumer.log.as_ref())) { (spaced(&consumer.name)) } }
         (lag_cells(consumer.lag()))
         td {
             (consumer.kind.to_string())
@@ -103,7 +103,7 @@ pub fn log_cell(consumer: &ConsumerStatus) -> Markup {
     html! {
         td {
             span.faint { (kind.to_string()) " " }
-            a.name href=(address) { (log.to_string()) }
+            a.name href=(address) { (spaced(&log)) }
             @if log.vhost != DEFAULT_VHOST { span.faint { " in " (log.vhost) } }
         }
     }

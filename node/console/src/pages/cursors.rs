@@ -14,7 +14,7 @@ use crate::listing::{Key, Listing};
 use crate::records::{Entries, nullable};
 use crate::request::Request;
 use crate::text::{count, counted, cursor_url, known, lag_time, optional, record_url, time, url};
-use crate::widgets::{badge, button, card, fields, figures, link, numbers, problem, table};
+use crate::widgets::{badge, button, card, fields, figures, link, numbers, problem, spaced, table};
 
 /// The messages of one page.
 const MESSAGES: usize = 15;
@@ -45,7 +45,8 @@ pub async fn one(request: &Request) -> Result<Page> {
         } @else if let Some(form) = EntryForm::of(kind) {
             @let stream = url("queue", &[("vhost", &cursor.vhost), ("queue", &cursor.stream)]);
             p.notice.plain {
-                "A " (form.cursor_noun()) " of the " (kind.to_string()) " " a.name href=(stream) { (cursor.stream) } "."
+                "A " (form.cursor_noun()) " of the " (kind.to_string()) " "
+                a.name href=(stream) { (spaced(&cursor.stream)) } "."
             }
         }
         (notices(&cursor))
@@ -139,7 +140,7 @@ fn messages(
             tr {
                 td.number { a href=(record_url(&cursor.topic, cursor.partition, message.offset)) { (id(message)) } }
                 td { (badge(tone, message.state.word())) }
-                td.name { (optional(message.consumer.clone())) }
+                td.name { (spaced(&optional(message.consumer.clone()))) }
                 (numbers(&[optional(message.deliveries.map(count))]))
                 @if let (Some(entries), Some(entry)) = (entries, found.get(&message.offset)) {
                     td.time { (time(entry.time_ms)) }
@@ -173,7 +174,7 @@ fn consumer_table(request: &Request, consumers: &[CursorConsumer]) -> Markup {
     let rows = html! {
         @for consumer in consumers {
             tr {
-                td.name { (consumer.name) }
+                td.name { (spaced(&consumer.name)) }
                 (numbers(&[count(consumer.pending)]))
                 td.time { (time(consumer.seen_ms)) }
             }

@@ -10,7 +10,7 @@ use crate::listing::{Key, Listing};
 use crate::pictures::bindings;
 use crate::request::Request;
 use crate::text::{count, optional, url};
-use crate::widgets::{badge, button, card, figures, filter, narrowed, numbers, paged};
+use crate::widgets::{badge, button, card, figures, filter, narrowed, numbers, paged, spaced};
 
 pub fn list(request: &Request) -> Page {
     let image = request.rooms.image();
@@ -29,8 +29,10 @@ pub fn list(request: &Request) -> Page {
     let rows = html! {
         @for (vhost, exchange) in &exchanges {
             tr {
-                td { a.name href=(url("exchange", &[("vhost", vhost), ("exchange", &exchange.name)])) { (exchange.name) } }
-                td { (vhost) }
+                td { a.name href=(url("exchange", &[("vhost", vhost), ("exchange", &exchange.name)])) {
+                    (spaced(&exchange.name))
+                } }
+                td { (spaced(&vhost)) }
                 td { (badge("plain", exchange.spec.type_name())) }
                 (numbers(&[count(exchange.bindings.len())]))
             }

@@ -14,7 +14,7 @@ use crate::pictures::history;
 use crate::request::Request;
 use crate::settings;
 use crate::text::{count, cursor_url, known, lag_records, lag_time, optional, rate, record_url, url};
-use crate::widgets::{ROWS, badge, button, card, fields, figures, incomplete, lag_cells, link, numbers};
+use crate::widgets::{ROWS, badge, button, card, fields, figures, incomplete, lag_cells, link, numbers, spaced};
 
 /// The style sheet has this many colours for members.
 const COLOURS: usize = 6;
@@ -170,7 +170,7 @@ fn share_configs(request: &Request, group: &ConsumerGroup) -> Markup {
 
 fn owner(group: &ConsumerGroup, index: usize) -> Markup {
     let member = &group.members[index];
-    html! { span class={ "member colour" (index % COLOURS) } title=(member.id) { (member.client_id) } }
+    html! { span class={ "member colour" (index % COLOURS) } title=(member.id) { (spaced(&member.client_id)) } }
 }
 
 fn growth(rows: &[PartitionLag]) -> Option<f64> {

@@ -23,7 +23,7 @@ use crate::request::Request;
 use crate::settings::argument;
 use crate::text::{count, counted, known, optional, queue_url, rate, reason, record_url, time, url};
 use crate::widgets::{
-    ROWS, badge, button, card, fields, figures, filter, narrowed, numbers, paged, problem, queue_link, table,
+    ROWS, badge, button, card, fields, figures, filter, narrowed, numbers, paged, problem, queue_link, spaced, table,
 };
 
 /// The messages of one page.
@@ -259,7 +259,7 @@ fn consumer_table(request: &Request, cursor: Option<&QueueCursorView>, consumers
     let rows = html! {
         @for QueueConsumer { key, tag, client, connection } in consumers {
             tr {
-                td.name { (tag) }
+                td.name { (spaced(&tag)) }
                 td { a href=(url("connection", &[("connection", connection)])) { (client) } }
                 (numbers(&[known(held(*key).map(count))]))
             }

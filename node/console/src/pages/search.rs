@@ -11,7 +11,7 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::text::{cursor_url, node_url, queue_url, url};
-use crate::widgets::{badge, incomplete};
+use crate::widgets::{badge, incomplete, spaced};
 
 struct Found {
     name: String,
@@ -99,7 +99,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let rows = html! {
         @for found in shown {
             tr {
-                td { a.name href=(found.url) { (found.name) } }
+                td { a.name href=(found.url) { (spaced(&found.name)) } }
                 td { (badge("plain", &found.kind)) }
                 td.name { (found.within) }
             }

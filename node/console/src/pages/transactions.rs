@@ -11,7 +11,7 @@ use crate::frame::Page;
 use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::text::{count, duration, known, optional, sentence, url};
-use crate::widgets::{badge, button, card, filter, incomplete, numbers, partition_link};
+use crate::widgets::{badge, button, card, filter, incomplete, numbers, partition_link, spaced};
 
 pub async fn list(request: &Request) -> Result<Page> {
     let (which, switch) = match request.given("all") {
@@ -45,7 +45,7 @@ fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> M
         @for it in transactions {
             @let is_open = it.state == "Ongoing";
             tr {
-                td.name { (it.id) }
+                td.name { (spaced(&it.id)) }
                 td { (badge(if is_open { "good" } else { "plain" }, &it.state)) }
                 (numbers(&[
                     optional(it.age_ms.map(|ms| duration(ms.unsigned_abs()))),
@@ -78,7 +78,7 @@ fn held_table(request: &Request, held: &[HeldPartition]) -> Markup {
         @for it in held {
             tr {
                 td { (partition_link(&it.log.topic, PartitionIndex(it.log.partition.unwrap_or(0)))) }
-                td.name { (known(it.transactional_id.clone())) }
+                td.name { (spaced(&known(it.transactional_id.clone()))) }
                 (numbers(&[duration(it.age_ms), count(it.last_stable_offset), count(it.records), count(it.open)]))
             }
         }

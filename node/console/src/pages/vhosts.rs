@@ -9,7 +9,7 @@ use crate::listing::{Key, Listing};
 use crate::request::Request;
 use crate::settings::{self, argument};
 use crate::text::{bytes, count, known, url};
-use crate::widgets::{badge, button, card, filter, narrowed, numbers, paged, table};
+use crate::widgets::{badge, button, card, filter, narrowed, numbers, paged, spaced, table};
 
 pub fn list(request: &Request) -> Page {
     let image = request.rooms.image();
@@ -30,7 +30,7 @@ pub fn list(request: &Request) -> Page {
     let rows = html! {
         @for (name, vhost, counts) in vhosts {
             tr {
-                td.name { (name) }
+                td.name { (spaced(&name)) }
                 @for (page, number) in pages.into_iter().zip(counts) {
                     td.number { a href=(url(page, &[("in", name)])) { (count(number)) } }
                 }
@@ -90,7 +90,10 @@ pub fn policies(request: &Request) -> Page {
     let rows = html! {
         @for PolicyReport { policy, queues, .. } in &reports {
             tr {
-                td.name { (policy.name) @if policy.vhost != DEFAULT_VHOST { span.faint { " in " (policy.vhost) } } }
+                td.name {
+                    (spaced(&policy.name))
+                    @if policy.vhost != DEFAULT_VHOST { span.faint { " in " (spaced(&policy.vhost)) } }
+                }
                 td { code { (policy.pattern) } }
                 td.notes { @for (name, value) in &policy.definition {
                     p { code { (name) "=" (argument(ArgumentsOf::Policy, name, value)) } }
