@@ -32,6 +32,8 @@ fn a_command_asks_the_cluster_of_the_context_in_use() {
     assert!(info("", &[]).contains(&one), "{}", info("", &[]));
     assert!(info("two", &[]).contains(&two), "{}", info("two", &[]));
     assert!(info("two", &["--admin", &other]).contains(&other), "the flag wins over the context");
+    assert!(info("two", &[]).contains("the default addresses come from the context \"two\""), "{}", info("two", &[]));
+    assert!(!info("two", &["--admin", &other]).contains("context"), "the context supplied nothing");
     assert!(info("three", &[]).contains("there is no context \"three\""), "{}", info("three", &[]));
     let listed = said(&with(&file, "", &["context", "ls"]));
     assert!(listed.contains("*  one   127.0.0.1:9"), "{listed}");

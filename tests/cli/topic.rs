@@ -17,9 +17,11 @@ fn topics_live_from_create_to_rm() {
         let all: Vec<&str> = ["topic"].iter().chain(arguments).chain(&["-b", &bootstrap]).copied().collect();
         ok(&all, input)
     };
-    topic(&["create", "orders", "--partitions", "3", "--config", "retention.ms=3600000"], "");
+    topic(&["create", "orders", "--partitions", "3", "--config", "retention.ms=3600000", "--if-not-exists"], "");
     let again = flotilla(&["topic", "create", "orders", "-b", &bootstrap], "");
     assert!(String::from_utf8_lossy(&again.stderr).contains("TOPIC_ALREADY_EXISTS"), "{again:?}");
+    assert_eq!(topic(&["create", "orders", "--partitions", "5", "--if-not-exists"], ""), "orders already exists\n");
+    assert!(!flotilla(&["topic", "create", "a b", "--if-not-exists", "-b", &bootstrap], "").status.success());
     let listed = json(&topic(&["ls", "-o", "json"], ""));
     assert_eq!(listed.as_array().map(Vec::len), Some(1), "the probe's topic must not show: {listed}");
     assert_eq!((listed[0]["name"].as_str(), listed[0]["partitions"].as_u64()), (Some("orders"), Some(3)));

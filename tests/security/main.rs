@@ -11,6 +11,7 @@ mod flood;
 mod inboxes;
 mod kafka;
 mod kinds;
+mod mistakes;
 mod nats;
 mod redis;
 mod revoking;

@@ -1,5 +1,7 @@
 //! `flotilla acl ...`: Kafka's ACLs, the switch that puts ACLs and grants in force, and what they refuse.
 
+pub mod unmatched;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -245,6 +247,7 @@ async fn add(address: &str, format: Format, rule: &Rule, deny: bool) -> anyhow::
     for vhost in rule.streams_of.iter().filter(|vhost| *vhost != ANY) {
         absent::vhost(address, vhost).await;
     }
+    unmatched::warn_of(address, &acls).await;
     if deny && !is_closed {
         warn("this ACL has no effect until you enable authorization with `flotilla acl mode closed`");
     }

@@ -21,6 +21,7 @@ use tempfile::NamedTempFile;
 use super::credentials::{self, Command, Login};
 use super::output::{Format, print, table};
 use super::{Output, check, http};
+use crate::client::Error;
 
 /// The addresses used without a context: the nodes of `make dev`.
 const DEV: (&str, &str) =
@@ -31,6 +32,10 @@ const REMEMBER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The context that this process uses.
 static IN_USE: OnceLock<Addresses> = OnceLock::new();
+/// The name of that context.
+static NAME: OnceLock<String> = OnceLock::new();
+/// What that context contributes to the command's connections, in words.
+static SUPPLIED: OnceLock<&str> = OnceLock::new();
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -136,10 +141,29 @@ pub fn admin_beside(bootstrap: &str) -> Option<String> {
 pub fn log_in(given: Login, mut command: Command, is_elsewhere: bool) -> anyhow::Result<()> {
     let mut login = given.completed()?;
     if let Some(context) = IN_USE.get().filter(|context| !is_elsewhere || context.login.has_own_ca()) {
+        let has_tls = context.login.has_own_ca() || credentials::is_https(&context.admin);
+        let _first = match (is_elsewhere, has_tls && !login.has_own_ca()) {
+            (false, true) => SUPPLIED.set("the default addresses and the TLS settings"),
+            (false, false) => SUPPLIED.set("the default addresses"),
+            (true, true) => SUPPLIED.set("the TLS settings"),
+            (true, false) => Ok(()),
+        };
         login = login.or(&context.login);
         command.is_https |= credentials::is_https(&context.admin);
     }
     login.take_effect(command)
+}
+
+/// Says what the context supplied to this command, if anything. The user may have forgotten that one is in use.
+pub fn origin() -> Option<String> {
+    Some(format!("{} come from the context \"{}\" (see `flotilla context ls`)", SUPPLIED.get()?, NAME.get()?))
+}
+
+/// Whether a wrong address or wrong TLS settings can cause `error`.
+pub fn is_connection_error(error: &anyhow::Error) -> bool {
+    let kafka = error.downcast_ref::<Error>();
+    error.is::<http::Unreachable>()
+        || matches!(kafka, Some(Error::Connect { .. } | Error::Disconnected { .. } | Error::Timeout))
 }
 
 /// The remembered nodes, by the admin addresses of their context. Each carries its cluster's id, since an address may
@@ -182,6 +206,7 @@ pub fn choose() -> anyhow::Result<()> {
     let name = std::env::var("FLOTILLA_CONTEXT").ok().filter(|name| !name.is_empty());
     if let Some(name) = name.or(contexts.in_use.clone()) {
         let _first = IN_USE.set(contexts.named(&name)?.clone());
+        let _first = NAME.set(name);
     }
     Ok(())
 }

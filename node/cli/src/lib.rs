@@ -209,10 +209,16 @@ pub fn main(doors: Doors) -> ExitCode {
             | Command::Manual { .. }
     ) || matches!(&cli.command, Command::Archive(noun) if !noun.verb.asks_cluster());
     let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
+    let is_login_unusable = chosen.is_err();
     match chosen.and_then(|()| run(cli.command, doors)) {
         Ok(code) => code,
         Err(error) => {
             output::note(format!("error: {error:#}"));
+            if let Some(origin) = context::origin()
+                && (is_login_unusable || context::is_connection_error(&error))
+            {
+                output::note(origin);
+            }
             ExitCode::FAILURE
         }
     }

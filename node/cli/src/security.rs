@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use node_admin::{Changed, SecurityReport};
+use node_core::access::AccessError;
 use serde_json::json;
 
 use super::output::{self, Format, list, pairs, print, warn};
@@ -63,7 +64,7 @@ pub async fn tls(address: &str, format: Format, verb: TlsVerb) -> anyhow::Result
             );
         }
         TlsVerb::Ca => {
-            let pem = http::download(address, "/v1/tls/ca").await?.unwrap_or_default();
+            let pem = http::download(address, "/v1/tls/ca").await.map_err(explain_missing_ca)?.unwrap_or_default();
             output::write(&pem)?;
         }
         TlsVerb::Require(wanted) => require(address, format, "tls", "TLS", &wanted).await?,
@@ -82,6 +83,18 @@ pub async fn tls(address: &str, format: Format, verb: TlsVerb) -> anyhow::Result
         TlsVerb::Status => status(address, format).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The node advises a plaintext client to run `flotilla tls ca`, which does not help the user of that command.
+fn explain_missing_ca(error: anyhow::Error) -> anyhow::Error {
+    if !error.to_string().contains(&AccessError::TlsRequired.to_string()) {
+        return error;
+    }
+    anyhow::anyhow!(
+        "the cluster requires TLS, so it does not send its CA certificate over an unverified connection: run this \
+         command on a node's machine, with --token-file and the admin.token file in the data directory, or ask an \
+         administrator for the certificate"
+    )
 }
 
 pub async fn login(address: &str, format: Format, verb: LoginVerb) -> anyhow::Result<ExitCode> {

@@ -15,6 +15,7 @@ use model::controller::topology::LogKind;
 use node_core::config::units::SeekTo;
 use serde::Serialize;
 use tokio::time::timeout;
+use wire::kafka::ErrorCode;
 use wire::kafka::messages::metadata::MetadataResponseTopic;
 
 use super::Bootstrap;
@@ -64,6 +65,9 @@ enum Verb {
         /// Set a topic config. Durations and sizes can have units, such as 7d or 10GB
         #[arg(long, short, alias = "set", value_name = "KEY=VALUE", value_parser = key_value)]
         config: Vec<(String, String)>,
+        /// Succeed if the topic already exists, and leave its partitions and configs unchanged
+        #[arg(long)]
+        if_not_exists: bool,
     },
     /// Show a topic's partitions, leaders, replicas and configuration
     #[command(after_help = "Examples:\n  flotilla topic describe orders")]
@@ -137,10 +141,15 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     }
     match options.verb {
         Verb::Ls { all } => ls(&client, format, all).await?,
-        Verb::Create { name, partitions, replication, config } => {
-            client.create_topic(&name, partitions, replication, &kafka_settings(config)?).await?;
-            replication::warn_of_two(&client, &name).await;
-            done(format, "created", &name)?;
+        Verb::Create { name, partitions, replication, config, if_not_exists } => {
+            let created = client.create_topic(&name, partitions, replication, &kafka_settings(config)?).await;
+            if if_not_exists && matches!(created, Err(Error::Code { code: ErrorCode::TopicAlreadyExists, .. })) {
+                report_existing(&client, format, &name).await?;
+            } else {
+                created?;
+                replication::warn_of_two(&client, &name).await;
+                done(format, "created", &name)?;
+            }
         }
         Verb::Describe { name } => describe(&client, format, &name).await?,
         Verb::Alter(wanted) => alter(&client, format, wanted).await?,
@@ -164,6 +173,14 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
 
 fn done(format: Format, what: &str, name: &str) -> anyhow::Result<()> {
     print(format, &serde_json::json!({ "topic": name, "result": what }), |_| format!("{what} {name}\n"))
+}
+
+async fn report_existing(client: &Client, format: Format, name: &str) -> anyhow::Result<()> {
+    print(format, &serde_json::json!({ "topic": name, "result": "exists" }), |_| format!("{name} already exists\n"))?;
+    if let Some(kind) = own_kind(client, name).await {
+        warn(format!("{name} is a {kind}, not an ordinary topic"));
+    }
+    Ok(())
 }
 
 /// The kind of log that a topic holds, if that is known and more than a topic.

@@ -16,6 +16,7 @@ use serde_json::json;
 use super::acl::is_closed;
 use super::credentials::first_line;
 use super::output::{Format, note, print, table, warn};
+use super::queue::absent::listed;
 use super::security::{say, warn_of_lagging};
 use super::{delete, get, post, segment};
 
@@ -43,7 +44,9 @@ pub enum Verb {
         no_password: bool,
     },
     /// Change a user's password. Existing connections stay open until you run `user disconnect`
-    #[command(after_help = "Examples:\n  flotilla user passwd billing")]
+    #[command(
+        after_help = "Examples:\n  flotilla user passwd billing > new.password && mv new.password billing.password"
+    )]
     Passwd {
         /// User name
         name: String,
@@ -211,13 +214,31 @@ async fn ls(address: &str, format: Format) -> anyhow::Result<()> {
 
 async fn grant(address: &str, format: Format, entry: &GrantEntry) -> anyhow::Result<()> {
     let name = &entry.user;
+    let before = listed::<GrantEntry>(address, "/v1/grants").await.unwrap_or_default();
     say(format, &post(address, "/v1/grants", &json!(entry)).await?.json()?, &format!("set the grant of {name}"))?;
+
+    let is_same_place =
+        |old: &GrantEntry| old.user == *name && old.vhost == entry.vhost && old.exchange == entry.exchange;
+    if let Some(old) = before.into_iter().find(is_same_place) {
+        note_replaced("configure", old.configure.as_deref(), entry.configure.as_deref());
+        note_replaced("write", old.write.as_deref(), entry.write.as_deref());
+        note_replaced("read", old.read.as_deref(), entry.read.as_deref());
+    }
     if entry.vhost.as_deref() == Some("/") && entry.configure.as_deref() == Some(Grant::EVERYTHING) {
         warn(format!(
             "{name} can take control of any topic that does not exist yet, by declaring a queue with the topic's name"
         ));
     }
     Ok(())
+}
+
+fn note_replaced(option: &str, old: Option<&str>, new: Option<&str>) {
+    if let Some((old, new)) = old.zip(new)
+        && !old.is_empty()
+        && old != new
+    {
+        note(format!("replaced --{option} '{old}' with '{new}'"));
+    }
 }
 
 fn new_password(is_on_stdin: bool) -> anyhow::Result<String> {

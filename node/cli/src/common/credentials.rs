@@ -131,11 +131,24 @@ impl Login {
 
     fn password(&self) -> anyhow::Result<Secret> {
         match (&self.password_file, &self.password) {
-            (Some(file), _) => Ok(Secret::new(first_line(&read_text(file)?))),
+            (Some(file), _) => read_password(file),
             (None, Some(password)) => Ok(Secret::new(password)),
             (None, None) => bail!("--user requires a password: set {PASSWORD} or use --password-file"),
         }
     }
+}
+
+fn read_password(file: &Path) -> anyhow::Result<Secret> {
+    let text = read_text(file)?;
+    let password = first_line(&text);
+    if password.is_empty() {
+        warn(format!(
+            "{} contains no password. A shell empties a file before it redirects output to it. To reset a lost \
+             password, run `flotilla user passwd` with --token-file on a node's machine",
+            file.display()
+        ));
+    }
+    Ok(Secret::new(password))
 }
 
 /// Whether a list of admin addresses asks for TLS.

@@ -51,6 +51,11 @@ pub struct NotAllowed(String);
 #[error("{0}")]
 pub struct NotCaughtUp(String);
 
+/// No complete response arrived from the admin port.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unreachable(String);
+
 impl Response {
     /// The body as JSON, if the status is 200.
     pub fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
@@ -133,7 +138,7 @@ pub async fn choose(list: &str) -> anyhow::Result<String> {
             Err(error) => failures += &format!("\n  {error:#}"),
         }
     }
-    unready.ok_or_else(|| anyhow!("no node is reachable{failures}"))
+    unready.ok_or_else(|| anyhow::Error::new(Unreachable(format!("no node is reachable{failures}"))))
 }
 
 /// One entry of a list. With `#ID` at its end it counts only while the node there belongs to that cluster.
@@ -209,7 +214,8 @@ async fn request(
     };
     let request = request.with_context(|| format!("{}{path} is not a valid URL", url(host)))?;
     let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
-    response.map_err(|_| anyhow!("{}{path}: no response within {within:?}", url(host)))?
+    let response = response.map_err(|_| Unreachable(format!("{}{path}: no response within {within:?}", url(host))))?;
+    response.map_err(|error| anyhow::Error::new(Unreachable(format!("{error:#}"))))
 }
 
 /// Such a path has no route, or the route of something else.

@@ -56,6 +56,7 @@ pub fn binding(wanted: &BindingReport, keys: &[String]) {
     warn(format!("nothing was removed: there is no binding from {source} to {destination}{detail}"));
 }
 
-async fn listed<T: serde::de::DeserializeOwned>(address: &str, path: &str) -> Option<Vec<T>> {
+/// The list at `path`, if the node returns it.
+pub async fn listed<T: serde::de::DeserializeOwned>(address: &str, path: &str) -> Option<Vec<T>> {
     get(address, path).await.ok()?.json().ok()
 }
