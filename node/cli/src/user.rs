@@ -44,9 +44,7 @@ pub enum Verb {
         no_password: bool,
     },
     /// Change a user's password. Existing connections stay open until you run `user disconnect`
-    #[command(
-        after_help = "Examples:\n  flotilla user passwd billing > new.password && mv new.password billing.password"
-    )]
+    #[command(after_help = "Examples:\n  flotilla user passwd ann > new.password && mv new.password ann.password")]
     Passwd {
         /// User name
         name: String,
