@@ -9,6 +9,7 @@ mod curl;
 mod disaster;
 mod flood;
 mod inboxes;
+mod init;
 mod kafka;
 mod kinds;
 mod mistakes;
