@@ -1,6 +1,10 @@
 //! `flotilla user ...`: the users of the cluster. A password is generated, or read from standard input; it is never an
 //! argument, which other users of the machine could see.
 
+mod add;
+mod application;
+mod client_files;
+
 use std::io::Read;
 use std::process::ExitCode;
 
@@ -13,7 +17,6 @@ use node_core::config::text;
 use serde::Serialize;
 use serde_json::json;
 
-use super::acl::is_closed;
 use super::credentials::first_line;
 use super::output::{Format, note, print, table, warn};
 use super::queue::absent::listed;
@@ -28,21 +31,10 @@ pub enum Verb {
     /// Add a user, and print its generated password
     #[command(after_help = "Examples:
   flotilla user add ann --role admin
+  flotilla user add shop --app shop. --out shop
   flotilla user add billing --password-stdin
   flotilla user add billing.example.com --no-password")]
-    Add {
-        /// User name
-        name: String,
-        /// Role, which decides what the user may do in the admin API and the web console
-        #[arg(long, default_value = "none")]
-        role: Role,
-        /// Read the password from standard input
-        #[arg(long)]
-        password_stdin: bool,
-        /// Set no password. The user can authenticate only with a client certificate
-        #[arg(long, conflicts_with = "password_stdin")]
-        no_password: bool,
-    },
+    Add(add::NewUser),
     /// Change a user's password. Existing connections stay open until you run `user disconnect`
     #[command(after_help = "Examples:\n  flotilla user passwd ann > new.password && mv new.password ann.password")]
     Passwd {
@@ -132,18 +124,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
     let path = |name: &str| format!("/v1/users/{}", segment(name));
     match verb {
         Verb::Ls => ls(address, format).await?,
-        Verb::Add { name, role, password_stdin, no_password } => {
-            let password = if no_password { None } else { Some(new_password(password_stdin)?) };
-            let added =
-                post(address, "/v1/users", &json!({ "name": name, "role": role, "password": password })).await?;
-            report(format, &name, "added", &added.json()?, password.filter(|_| !password_stdin))?;
-            if !is_closed(address).await? {
-                note(
-                    "until you enable authorization with `flotilla acl mode closed`, the user may read, write and \
-                     delete every topic and queue",
-                );
-            }
-        }
+        Verb::Add(user) => user.add(address, format).await?,
         Verb::Passwd { name, password_stdin } => {
             let password = new_password(password_stdin)?;
             let changed = post(address, &path(&name), &json!({ "password": password })).await?;

@@ -30,6 +30,8 @@ static IN_USE: OnceLock<InUse> = OnceLock::new();
 #[derive(Default)]
 struct InUse {
     credentials: Credentials,
+    /// The file of the trusted CAs, if the process uses TLS.
+    ca_file: Option<PathBuf>,
     token: Option<Token>,
     command: Command,
 }
@@ -110,13 +112,17 @@ impl Login {
         let wants_tls = command.is_https || self.ca.is_some() || self.cert.is_some();
         let tls = if wants_tls { Some(self.tls()?) } else { None };
         let user = self.user.as_ref().map(|name| anyhow::Ok((name.clone(), self.password()?))).transpose()?;
-        let _first = IN_USE.set(InUse { credentials: Credentials { tls, user }, token, command });
+        let ca_file = if wants_tls { self.ca_file() } else { None };
+        let _first = IN_USE.set(InUse { credentials: Credentials { tls, user }, ca_file, token, command });
         Ok(())
     }
 
+    fn ca_file(&self) -> Option<PathBuf> {
+        self.ca.clone().or_else(|| SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists()))
+    }
+
     fn tls(&self) -> anyhow::Result<tls::Client> {
-        let system = SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists());
-        let ca = self.ca.clone().or(system).context("no system CA certificates were found: use --ca")?;
+        let ca = self.ca_file().context("no system CA certificates were found: use --ca")?;
         let ca = Pem::read(&ca).context("--ca")?;
         let identity = self.cert.as_ref().map(|both| Identity::read(both, both)).transpose().context("--cert")?;
         let client = tls::Client::new(&ca, identity.as_ref()).context("--ca")?;
@@ -170,6 +176,10 @@ fn in_use() -> &'static InUse {
     IN_USE.get_or_init(InUse::default)
 }
 
+pub fn trusted_ca_file() -> Option<&'static Path> {
+    in_use().ca_file.as_deref()
+}
+
 /// A Kafka client with the login of the process.
 pub fn client_of(bootstrap: &str) -> Client {
     Client::with(bootstrap, in_use().credentials.clone())
@@ -190,7 +200,7 @@ pub fn for_admin(address: &str) -> Credentials {
 
 /// The header Authorization for the admin port at `address`. Without a login, a node of this machine gets its token.
 pub fn authorization(address: &str) -> Option<String> {
-    let InUse { credentials, token, command } = in_use();
+    let InUse { credentials, token, command, .. } = in_use();
     let bearer = |token: &Token| format!("Bearer {}", token.secret);
     match (token, &credentials.user) {
         (Some(token), _) if token.address.is_none() || token.is_of(address) => Some(bearer(token)),
