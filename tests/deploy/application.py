@@ -209,3 +209,12 @@ class Application:
             assert channel.queue_declare(topic, durable=True).method.message_count == 0
             channel.basic_publish("", topic, self.data)
             channel.queue_delete(topic)
+
+    def delete_logs_of_vhost(self):
+        async def work(_client, jetstream):
+            await jetstream.delete_stream("PARCELS")
+            await jetstream.delete_key_value("settings")
+
+        self.nats(work)
+        with self.amqp() as connection:
+            connection.channel().queue_delete("jobs")

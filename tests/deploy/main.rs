@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::sync::Mutex;
 
-use harness::{Cluster, Options, binary, repository};
+use harness::{Cluster, Options, binary, free_ports, repository};
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
@@ -57,6 +57,17 @@ fn every_alert_has_a_firing_and_a_quiet_case() {
 #[ignore = "test-all: needs root"]
 fn clients_on_two_networks_share_a_group_through_a_killed_node() {
     long("networks.py", "group");
+}
+
+#[test]
+fn three_commands_set_up_isolated_applications_on_loopback() {
+    passes(Command::new("env").env("FIRST_PORT", free_ports(6).to_string()), "secure_setup.py", "loopback");
+}
+
+#[test]
+#[ignore = "test-long: needs java and root"]
+fn three_commands_set_up_isolated_applications_on_three_hosts() {
+    long("secure_setup.py", "namespaces");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! The steps of Kafka's SASL are in `node/tests/kafka/login.rs`, and the clients' own logins in `tests/clients`.
 
 mod amqp;
+mod applications;
 mod capture;
 mod certificates;
 mod closing;

@@ -2,6 +2,7 @@
 
 pub mod credentials;
 pub mod discover;
+pub mod files;
 pub mod grammar;
 pub mod http;
 pub mod output;

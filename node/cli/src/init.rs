@@ -20,7 +20,8 @@ use node_core::config::load::{Sources, load};
 use node_core::config::units::Setting;
 
 use self::hosts::Host;
-use self::secrets::{CA_FILE, ClusterSecrets, NewFile, PASSWORD_FILE, create_all};
+use self::secrets::{CA_FILE, ClusterSecrets, PASSWORD_FILE};
+use super::common::files::{NewFile, create_all};
 use super::credentials::Login;
 use super::{context, output};
 

@@ -1,14 +1,11 @@
 //! The client configurations that `flotilla user add --app --out` writes.
-//! Invariants: no file is overwritten, only the owner can read a password, and no configuration disables the
-//! verification of certificates.
+//! Invariant: no configuration disables the verification of certificates.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use node_admin::SecurityReport;
@@ -17,6 +14,7 @@ use node_core::cluster::NodeAddresses;
 use node_core::config::units::HostPort;
 use node_core::seams::tls::Pem;
 
+use crate::common::files::{NewFile, create_all};
 use crate::output::warn;
 use crate::{credentials, get, http, segment};
 
@@ -102,14 +100,6 @@ impl PendingFiles {
     pub fn keep(mut self) -> Vec<PathBuf> {
         std::mem::take(&mut self.0)
     }
-
-    fn create(&mut self, path: &Path, text: &str) -> std::io::Result<()> {
-        let mode = if path.ends_with(CA_FILE) { 0o644 } else { 0o600 };
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-        self.0.push(path.to_owned());
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    }
 }
 
 impl Drop for PendingFiles {
@@ -127,24 +117,17 @@ pub fn write(directory: &Path, endpoints: &Endpoints, user: &str, password: &str
     let ca_file = std::path::absolute(directory.join(CA_FILE))?.display().to_string();
     let client = ClientSettings { endpoints, user, password, ca_file: endpoints.ca.as_ref().map(|_| ca_file.as_str()) };
     let mut files = vec![
-        ("password", format!("{password}\n")),
-        ("app.env", client.environment()),
-        ("librdkafka.conf", client.librdkafka()),
-        ("kafka.properties", client.java()),
+        NewFile::private("password", format!("{password}\n")),
+        NewFile::private("app.env", client.environment()),
+        NewFile::private("librdkafka.conf", client.librdkafka()),
+        NewFile::private("kafka.properties", client.java()),
     ];
     if let Some(ca) = &endpoints.ca {
-        files.push((CA_FILE, ca.clone()));
+        files.push(NewFile::public(CA_FILE, ca.clone()));
     }
 
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    created.with_context(|| format!("cannot create the directory {}", directory.display()))?;
-    let mut pending = PendingFiles::default();
-    for (name, text) in files {
-        let path = directory.join(name);
-        ensure!(!path.exists(), "{} already exists: choose another directory for --out", path.display());
-        pending.create(&path, &text).with_context(|| format!("cannot write {}", path.display()))?;
-    }
-    Ok(pending)
+    create_all(directory, &files)?;
+    Ok(PendingFiles(files.iter().map(|file| directory.join(&file.name)).collect()))
 }
 
 struct ClientSettings<'a> {

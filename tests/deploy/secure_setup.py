@@ -1,0 +1,105 @@
+"""`flotilla init`, starting the nodes and `flotilla user add --app` are all that clients of four protocols need.
+
+`secure_setup.py loopback` uses six ports from FIRST_PORT. `secure_setup.py namespaces` gives each node its own network
+namespace and /var/lib, and also runs Kafka's Java client. The test repeats no failed step.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from application import Application
+from common import BINARY, REPOSITORY, WORK, add_host, isolate, run
+
+ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": str(WORK)}
+
+
+def flotilla(line):
+    contexts = {"FLOTILLA_CONTEXTS": str(WORK / "cluster/contexts.toml")}
+    return run(BINARY, *line.split(), cwd=WORK, env=ENVIRONMENT | contexts)
+
+
+@contextmanager
+def cluster(wrappers, options=()):
+    """`wrappers` has, for each host, the command that runs a program there."""
+    run(BINARY, "init", "--hosts", ",".join(wrappers), "--out", WORK / "cluster", *options, env=ENVIRONMENT)
+    nodes = []
+    try:
+        for number, wrapper in enumerate(wrappers.values(), 1):
+            with open(WORK / f"node{number}.log", "w") as log:
+                command = [*wrapper, BINARY, "server", "--config", WORK / f"cluster/node{number}.toml"]
+                nodes.append(subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=log))
+        flotilla("cluster health --wait")
+        yield
+    except Exception:
+        subprocess.run(["tail", "--lines=20", *WORK.glob("node?.log")], stdin=subprocess.DEVNULL)
+        raise
+    finally:
+        for node in nodes:
+            node.kill()
+            node.wait()
+
+
+def add_and_use(name):
+    print(flotilla(f"user add {name} --app {name}. --out {name}"))
+    application = Application(WORK / name)
+    uses = [application.use_kafka, application.use_amqp, application.use_redis, application.use_nats]
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda use: use(), uses))
+    return application
+
+
+def topics_in(vhost):
+    return {queue["name"]: queue["topic"] for queue in json.loads(flotilla(f"queue ls --vhost {vhost} -o json"))}
+
+
+def two_applications():
+    shop, mail = add_and_use("shop"), add_and_use("mail")
+    missing = json.loads(flotilla("acl missing -o json"))
+    assert missing == [], missing
+
+    topics = topics_in("shop") | topics_in("/")
+    for topic in ["shop.orders", *(topics[log] for log in ("jobs", "PARCELS", "KV_settings", "shop.visits:eu"))]:
+        mail.check_topic_is_denied(topic)
+    mail.check_names_are_denied("shop")
+    mail.check_vhost_is_denied("shop")
+    mail.check_vhost_is_denied("/")
+    mail.check_queue_does_not_adopt("shop.orders")
+    mail.check_data()
+    mail.delete_logs_of_vhost()
+    shop.check_data()
+
+    # `user add` prints this way to share a queue.
+    flotilla(f"acl allow shop read,write --topic {topics['jobs']}")
+    assert set(shop.records(topics["jobs"])) == {b"shop"}
+    return shop
+
+
+def loopback():
+    listeners = enumerate(["kafka", "amqp", "redis", "nats", "admin", "peer"], int(os.environ["FIRST_PORT"]))
+    with cluster({f"127.0.0.{n}": [] for n in (1, 2, 3)}, [f"--{name}-port={port}" for port, name in listeners]):
+        two_applications()
+
+
+def namespaces():
+    jars = run(REPOSITORY / "tests/clients/peer/lib")
+    isolate()
+    wrappers = {}
+    for host in map(add_host, (1, 2, 3)):
+        (WORK / host).mkdir()
+        # `ip netns exec` gives the process its own mounts.
+        wrappers[host] = ["ip", "netns", "exec", host, "sh", "-c", 'mount --bind "$0" /var/lib && exec "$@"', WORK / host]
+
+    with cluster(wrappers):
+        shop = two_applications()
+        run("java", "-Xmx128m", "-cp", f"{jars}/*", "org.apache.kafka.tools.ConsoleProducer", "--sync",
+            "--bootstrap-server", shop.env["KAFKA_BROKERS"], "--command-config", WORK / "shop/kafka.properties",
+            "--topic", "shop.orders", input="java\n")
+        assert shop.records("shop.orders") == [b"shop", b"java"]
+
+
+if __name__ == "__main__":
+    {"loopback": loopback, "namespaces": namespaces}[sys.argv[1]]()
