@@ -34,6 +34,7 @@ mod locate;
 mod offsets;
 mod produce;
 pub(crate) mod quiesce;
+mod raw_scan;
 mod read;
 pub(crate) mod retention;
 mod rules;
@@ -54,11 +55,15 @@ use std::sync::Arc;
 use crate::access::Access;
 use crate::base::Base;
 
-pub use crate::rpc::tools::{LabelledRecord, LastDeath, LogState, RecordFilter, RecordView, ReplicaState, Uncommitted};
+pub use crate::rpc::tools::{
+    LabelledRecord, LastDeath, LogState, RawField, RawRecord, RecordFilter, RecordView, ReplicaState, Uncommitted,
+};
 pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
 pub use duplicates::append_checking_duplicate;
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
+pub(crate) use raw_scan::raw_scan_here;
+pub use raw_scan::{RAW_FIELD_BYTES_MAX, read_raw};
 pub use read::bytes_of;
 pub(crate) use read::{bounds, placed, placed_in};
 pub use search::{NoPartition, Search, SearchError, chosen_partitions};

@@ -194,6 +194,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
         Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
         Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?.map(|record| record.view)),
         Request::LabelledScan(scan) => Response::LabelledScan(Report(log.scan_here(scan).await?)),
+        Request::RawScan(scan) => Response::RawScan(crate::log::raw_scan_here(log, scan).await?),
         Request::Value { log: group, offset, from, count } => {
             Response::Value(log.value_here(group, offset, from, count).await?)
         }

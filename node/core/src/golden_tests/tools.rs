@@ -1,10 +1,12 @@
 //! The requests of the operator's tools, and their responses.
+use bytes::Bytes;
 use model::assign::TopicPartition;
 use model::coordinator::Offset;
 use model::named::Report;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 
 use super::{check, pin, variants};
+use crate::rpc::backups::Frames;
 use crate::rpc::channels::ConsumerKey;
 use crate::rpc::queues::{PeekState, Peeked, SeekTo};
 use crate::rpc::tools::*;
@@ -36,6 +38,9 @@ fn requests() {
             History: Request::History(ChartTarget::Cluster, Span::Hour), Request::History(ChartTarget::Cluster, Span::Day);
             Value: Request::Value { log: LOG, offset: 5, from: 3, count: 20 };
             LabelledScan: Request::LabelledScan(Scan {
+                log: LOG, from: SeekTo::Start, filter: RecordFilter::default(), count: 1, in_detail: false,
+            });
+            RawScan: Request::RawScan(Scan {
                 log: LOG, from: SeekTo::Start, filter: RecordFilter::default(), count: 1, in_detail: false,
             });
         });
@@ -76,6 +81,11 @@ fn responses() {
         };
         let label = |transaction| LabelledRecord { view: record.clone(), transaction };
         let labelled = [None, Some(Uncommitted::Open), Some(Uncommitted::Aborted)].map(label).to_vec();
+        let raw = RawRecord {
+            labelled: Report(labelled[0].clone()),
+            key: RawField { start: Frames(Bytes::new()), is_match: true },
+            value: RawField { start: Frames(Bytes::from_static(&[1, 255])), is_match: false },
+        };
         let holder = ConsumerKey { gateway: NodeId(2), number: 3 };
         let peeked =
             Peeked { offset: 2, state: PeekState::Unacked, failures: 1, not_before: None, expires_at: None, part: 0 };
@@ -97,6 +107,7 @@ fn responses() {
             History: Response::History(Series { first: 300, points: vec![point], is_partial: true });
             Value: Response::Value(Some(vec![1, 255]));
             LabelledScan: Response::LabelledScan(Report(Scanned { records: labelled, start: 1, next: 3, end: 9 }));
+            RawScan: Response::RawScan(Scanned { records: vec![raw], start: 1, next: 3, end: 9 });
         });
     });
 }

@@ -18,7 +18,7 @@ use crate::config::units::{SeekTo, Whence};
 use crate::message::view;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::requests;
-use crate::rpc::tools::{LabelledRecord, RecordFilter, RecordView, Scan, Scanned, Uncommitted};
+use crate::rpc::tools::{LabelledRecord, RawRecord, RecordFilter, RecordView, Scan, Scanned, Uncommitted};
 
 /// The records of one response.
 pub(super) const RECORDS_MAX: usize = 50;
@@ -105,8 +105,44 @@ impl Search {
         ((self.partition - self.partitions.start) as f64 + self.part_searched) / self.partitions.len() as f64
     }
 
-    fn is_complete(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.partition >= self.partitions.end
+    }
+
+    pub fn filter(&self) -> &RecordFilter {
+        &self.filter
+    }
+
+    /// The next records that match, or that may match once their binary data is decoded. The search must not be
+    /// complete. Call [`Self::advance`] after examining the records.
+    pub async fn candidates(&self, log: &Log) -> Result<Scanned<RawRecord>, SearchError> {
+        let scan = self.next_scan(log, usize::MAX).await?;
+        Ok(log.ask_leader(scan.log, requests::RawScan { scan }).await?)
+    }
+
+    /// Continues at `scanned.next`, or in the next partition.
+    pub fn advance<R>(&mut self, scanned: &Scanned<R>) {
+        let Scanned { start, next, end, .. } = *scanned;
+        if next < end {
+            self.offset = Some(next);
+            self.part_searched = (next - start) as f64 / (end - start) as f64;
+        } else {
+            self.partition += 1;
+            self.offset = None;
+            self.part_searched = 0.0;
+        }
+    }
+
+    async fn next_scan(&self, log: &Log, count: usize) -> Result<Scan, SearchError> {
+        let group = self.topic.partitions[self.partition].group;
+        let from = match (self.offset, self.from) {
+            (Some(offset), _) => SeekTo::Offset(offset),
+            (None, Whence::At(position)) => position,
+            (None, Whence::Last(last)) => {
+                SeekTo::Offset(log.state(group, Whence::At(SeekTo::End)).await?.end - i64::from(last))
+            }
+        };
+        Ok(Scan { log: group, from, filter: self.filter.clone(), count, in_detail: false })
     }
 }
 
@@ -131,27 +167,10 @@ impl Log {
         let until = Instant::now() + SEARCH_TIME;
         let mut found = Vec::new();
         while !search.is_complete() && found.len() < count && Instant::now() < until {
-            let log = search.topic.partitions[search.partition].group;
-            let from = match (search.offset, search.from) {
-                (Some(offset), _) => SeekTo::Offset(offset),
-                (None, Whence::At(position)) => position,
-                (None, Whence::Last(last)) => {
-                    SeekTo::Offset(self.state(log, Whence::At(SeekTo::End)).await?.end - i64::from(last))
-                }
-            };
-
-            let scan = Scan { log, from, filter: search.filter.clone(), count: count - found.len(), in_detail: false };
-            let Scanned { records, start, next, end } = self.request_scan(scan).await?;
-            found.extend(records);
-
-            if next < end {
-                search.offset = Some(next);
-                search.part_searched = (next - start) as f64 / (end - start) as f64;
-            } else {
-                search.partition += 1;
-                search.offset = None;
-                search.part_searched = 0.0;
-            }
+            let scan = search.next_scan(self, count - found.len()).await?;
+            let scanned = self.request_scan(scan).await?;
+            search.advance(&scanned);
+            found.extend(scanned.records);
         }
         Ok(found)
     }
@@ -186,70 +205,86 @@ impl Log {
 
     /// One step of a search, in a log that this node leads.
     pub(crate) async fn scan_here(&self, scan: Scan) -> Result<Scanned<LabelledRecord>, RemoteError> {
-        let local = self.current_leader(scan.log)?;
-        let from = self.offset_for(&local, scan.from, Isolation::Uncommitted).await.map_err(RemoteError::failed)?;
-        let bounds = bounds(&local).map_err(RemoteError::failed)?;
-        let end = bounds.high_watermark;
-
-        // The visitor blocks the replica's applies, so it only collects.
-        let mut batches = Vec::new();
-        let mut stored = 0;
-        let collect = |batch: StoredBatch| {
-            stored += batch.bytes.len();
-            batches.push(batch);
-            if stored < SCAN_BYTES { Step::Next } else { Step::StopAfter }
-        };
-        if from < end {
-            self.scan_kept(&local, from, bounds.applied, SCAN_BYTES, collect).await.map_err(RemoteError::failed)?;
-        }
-
-        let image = self.image();
-        let placement = local.placement();
-        let queue = image.queue_of_topic(placement.id).map_or(&*placement.topic, |queue| &queue.name);
-        let count = scan.count.min(if scan.in_detail { 1 } else { RECORDS_MAX });
-
-        let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
-        let mut unpacked = 0;
-        for batch in batches {
-            scanned.next = batch.next_offset;
-            let transaction = match batch.kind {
-                BatchKind::Data => None,
-                BatchKind::Open => Some(Uncommitted::Open),
-                BatchKind::Aborted => Some(Uncommitted::Aborted),
-                BatchKind::Marker => continue,
-            };
-            let records = view::records(placed(&batch)).map_err(RemoteError::failed)?;
-            unpacked += records.bytes();
-            for record in records {
-                let record = record.map_err(RemoteError::failed)?;
-                unpacked += size_of::<Record>();
-                if record.offset < from || !matches(&scan.filter, &record) {
-                    continue;
-                }
-                let shown = if scan.in_detail { view::detailed(&record, queue) } else { view::brief(&record) };
-                let view = RecordView { partition: placement.index.0, ..shown };
-                scanned.records.push(LabelledRecord { view, transaction });
-                if scanned.records.len() >= count {
-                    return Ok(Scanned { next: record.offset + 1, ..scanned });
-                }
-            }
-            if unpacked >= SCAN_BYTES {
-                break;
-            }
-        }
-        Ok(scanned)
+        Ok(scan_records(self, &scan, RECORDS_MAX, matches).await?.map(|(labelled, _)| labelled))
     }
 }
 
+/// The wanted records of one step, each as text and as stored. This node must lead the log.
+pub(super) async fn scan_records(
+    log: &Log,
+    scan: &Scan,
+    count_max: usize,
+    is_wanted: fn(&RecordFilter, &Record) -> bool,
+) -> Result<Scanned<(LabelledRecord, Record)>, RemoteError> {
+    let local = log.current_leader(scan.log)?;
+    let from = log.offset_for(&local, scan.from, Isolation::Uncommitted).await.map_err(RemoteError::failed)?;
+    let bounds = bounds(&local).map_err(RemoteError::failed)?;
+    let end = bounds.high_watermark;
+
+    // The visitor blocks the replica's applies, so it only collects.
+    let mut batches = Vec::new();
+    let mut stored = 0;
+    let collect = |batch: StoredBatch| {
+        stored += batch.bytes.len();
+        batches.push(batch);
+        if stored < SCAN_BYTES { Step::Next } else { Step::StopAfter }
+    };
+    if from < end {
+        log.scan_kept(&local, from, bounds.applied, SCAN_BYTES, collect).await.map_err(RemoteError::failed)?;
+    }
+
+    let image = log.image();
+    let placement = local.placement();
+    let queue = image.queue_of_topic(placement.id).map_or(&*placement.topic, |queue| &queue.name);
+    let count = scan.count.min(if scan.in_detail { 1 } else { count_max });
+
+    let mut scanned = Scanned { records: Vec::new(), start: bounds.log_start, next: end, end };
+    let mut unpacked = 0;
+    for batch in batches {
+        scanned.next = batch.next_offset;
+        let transaction = match batch.kind {
+            BatchKind::Data => None,
+            BatchKind::Open => Some(Uncommitted::Open),
+            BatchKind::Aborted => Some(Uncommitted::Aborted),
+            BatchKind::Marker => continue,
+        };
+        let records = view::records(placed(&batch)).map_err(RemoteError::failed)?;
+        unpacked += records.bytes();
+        for record in records {
+            let record = record.map_err(RemoteError::failed)?;
+            unpacked += size_of::<Record>();
+            if record.offset < from || !is_wanted(&scan.filter, &record) {
+                continue;
+            }
+            let shown = if scan.in_detail { view::detailed(&record, queue) } else { view::brief(&record) };
+            let view = RecordView { partition: placement.index.0, ..shown };
+            let next = record.offset + 1;
+            scanned.records.push((LabelledRecord { view, transaction }, record));
+            if scanned.records.len() >= count {
+                return Ok(Scanned { next, ..scanned });
+            }
+        }
+        if unpacked >= SCAN_BYTES {
+            break;
+        }
+    }
+    Ok(scanned)
+}
+
 fn matches(filter: &RecordFilter, record: &Record) -> bool {
-    let contains = |bytes: Option<&[u8]>, text: &str| {
-        text.is_empty() || bytes.unwrap_or_default().utf8_chunks().any(|chunk| chunk.valid().contains(text))
-    };
-    let has_header = || {
-        let (name, text) = filter.header.split_once('=').unwrap_or((&filter.header, ""));
-        record.headers.clone().any(|header| header.key == name.as_bytes() && contains(header.value.as_deref(), text))
-    };
     contains(record.key.as_deref(), &filter.key)
-        && (filter.header.is_empty() || has_header())
+        && matches_header(filter, record)
         && contains(record.value.as_deref(), &filter.value)
+}
+
+pub(super) fn matches_header(filter: &RecordFilter, record: &Record) -> bool {
+    if filter.header.is_empty() {
+        return true;
+    }
+    let (name, text) = filter.header.split_once('=').unwrap_or((&filter.header, ""));
+    record.headers.clone().any(|header| header.key == name.as_bytes() && contains(header.value.as_deref(), text))
+}
+
+pub(super) fn contains(bytes: Option<&[u8]>, text: &str) -> bool {
+    text.is_empty() || bytes.unwrap_or_default().utf8_chunks().any(|chunk| chunk.valid().contains(text))
 }

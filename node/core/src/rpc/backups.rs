@@ -30,7 +30,7 @@ pub enum BackupAnswer {
     Indexes(Indexes),
 }
 
-/// A piece of a cut. It is encoded in one step, where a `Vec<u8>` would go byte by byte.
+/// A piece of a cut or of a record. It is encoded in one step, where a `Vec<u8>` would go byte by byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frames(pub Bytes);
 

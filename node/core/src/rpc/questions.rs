@@ -394,6 +394,7 @@ impl Question {
                 | tools::Request::History(..) => NODE_STATE,
                 tools::Request::Value { .. } => NAMED,
                 tools::Request::LabelledScan(_) => V18,
+                tools::Request::RawScan(_) => V19,
             },
         }
     }

@@ -211,6 +211,10 @@ requests! {
         Question::Tools(tools::Request::LabelledScan(scan));
         Answered::Tools(Response::LabelledScan(scanned)) => scanned.0
     }
+    RawScan { scan: tools::Scan } -> Scanned<tools::RawRecord>, Reads within 5_000 ms {
+        Question::Tools(tools::Request::RawScan(scan));
+        Answered::Tools(Response::RawScan(scanned)) => scanned
+    }
     Value { log: GroupId, offset: i64, from: usize, count: usize } -> Option<Vec<u8>>, Reads within 3_000 ms {
         Question::Tools(tools::Request::Value { log, offset, from, count });
         Answered::Tools(Response::Value(part)) => part

@@ -9,6 +9,7 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::backups::Frames;
 use super::channels::ConsumerKey;
 use super::queues::{Peeked, SeekTo};
 
@@ -41,6 +42,8 @@ pub enum Request {
     },
     /// Like `Scan`, and says which records are not committed. Peer format 18.
     LabelledScan(Scan),
+    /// Like `LabelledScan`, with the bytes of keys and values. Binary data passes the filter. Peer format 19.
+    RawScan(Scan),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -56,6 +59,7 @@ pub enum Response {
     /// `None` if there is no such record.
     Value(Option<Vec<u8>>),
     LabelledScan(Report<Scanned<LabelledRecord>>),
+    RawScan(Scanned<RawRecord>),
 }
 
 /// A log and its Raft group, as the leader sees them.
@@ -130,6 +134,35 @@ pub struct LabelledRecord {
     /// The state of the record's transaction. Absent if the record is committed or belongs to no transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction: Option<Uncommitted>,
+}
+
+/// A record with the bytes that decoding needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RawRecord {
+    pub labelled: Report<LabelledRecord>,
+    pub key: RawField,
+    pub value: RawField,
+}
+
+impl RawRecord {
+    pub fn offset(&self) -> i64 {
+        self.labelled.0.view.offset
+    }
+}
+
+/// A key or a value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RawField {
+    pub(crate) start: Frames,
+    /// Whether the stored bytes contain the text of the scan's filter.
+    pub is_match: bool,
+}
+
+impl RawField {
+    /// The first `RAW_FIELD_BYTES_MAX` bytes. A null key or value has none.
+    pub fn bytes(&self) -> &[u8] {
+        &self.start.0
+    }
 }
 
 /// The reason why consumers of committed records do not receive a record.
