@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use harness::{Server, Servers, repository};
+use harness::{Server, Servers, binary, repository};
 use serde_json::{Value, json};
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -31,6 +31,7 @@ fn passes(script: &str, nodes: u16, settings: &[&str]) {
     };
     let nodes: Value = servers.nodes.iter().map(node).collect();
     let mut run = Command::new(repository().join("tests/console/run"));
+    run.env("FLOTILLA_BIN", binary());
     let status = run.arg(script).env("FLOTILLA_NODES", nodes.to_string()).status().expect("tests/console/run starts");
     assert!(status.success(), "tests/console/{script}: {status}");
 }
@@ -46,6 +47,12 @@ fn console_pages_show_a_busy_cluster() {
 fn console_pages_show_each_kind_of_log_in_its_own_words() {
     let place = tempfile::tempdir().expect("a folder");
     passes(KINDS, 1, &[&format!("archive.to={}", place.path().display())]);
+}
+
+#[test]
+#[ignore = "test-all: needs chromium and node"]
+fn console_and_command_line_decode_avro_and_protobuf() {
+    passes("decoding.js", 3, &["cluster.secret=the secret of the tests", "admin.token=the-token-of-the-tests"]);
 }
 
 /// Slow copying keeps a move open while it is steered.

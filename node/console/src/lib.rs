@@ -6,9 +6,11 @@
 mod actions;
 mod assets;
 mod body;
+mod decoding;
 mod failure;
 mod frame;
 mod listing;
+mod matching;
 mod pages;
 mod pictures;
 mod records;

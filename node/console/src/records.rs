@@ -8,6 +8,7 @@ use node_core::delivery::StreamHandle;
 use node_core::log::{LabelledRecord, LastDeath, Uncommitted};
 use node_core::queues::{EntryForm, EntryReport};
 
+use super::decoding::{Previews, RecordDecoder, binary_position};
 use super::failure::Result;
 use super::request::Request;
 use super::text::{bytes, reason, record_url, time, url};
@@ -78,30 +79,39 @@ pub fn heads(entries: Option<&Entries>) -> &'static [&'static str] {
 }
 
 /// A row for each record, but none for a deleted entry, which a scan of the log still finds.
-pub async fn rows(request: &Request, topic: &Topic, records: &[LabelledRecord]) -> Result<Vec<Markup>> {
+pub async fn rows(
+    request: &Request,
+    decoder: &mut RecordDecoder,
+    topic: &Topic,
+    records: &[LabelledRecord],
+) -> Result<Vec<Markup>> {
     let Some(entries) = Entries::of(request, topic) else {
-        return Ok(records.iter().map(|record| row(&topic.name, record)).collect());
+        let binary = records.iter().filter_map(|record| binary_position(record.view.partition, &record.view)).collect();
+        let previews = decoder.previews(request, &topic.name, binary).await;
+        return Ok(records.iter().map(|record| row(&topic.name, record, &previews)).collect());
     };
     let offsets: Vec<i64> = records.iter().map(|record| record.view.offset).collect();
     let found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
     Ok(records.iter().filter_map(|record| found.get(&record.view.offset)).map(|entry| entries.row(entry)).collect())
 }
 
-fn row(topic: &str, labelled: &LabelledRecord) -> Markup {
+fn row(topic: &str, labelled: &LabelledRecord, previews: &Previews) -> Markup {
     let record = &labelled.view;
+    let key = previews.key(record.partition, record.offset);
+    let value = previews.value(record.partition, record.offset);
     html! {
         tr.record {
             td.number { (record.partition) }
             td.number { a href=(record_url(topic, record.partition, record.offset)) { (record.offset) } }
             td.time { (time(record.timestamp_ms)) }
-            td.key { (nullable(record.key.as_deref())) }
+            td.key { (key.unwrap_or_else(|| nullable(record.key.as_deref()))) }
             td.value {
                 @match labelled.transaction {
                     Some(Uncommitted::Open) => { (badge("warn", "open")) " " }
                     Some(Uncommitted::Aborted) => { (badge("bad", "aborted")) " " }
                     None => {}
                 }
-                (nullable(record.value.as_deref()))
+                (value.unwrap_or_else(|| nullable(record.value.as_deref())))
             }
             (numbers(&[bytes(record.value_bytes)]))
         }

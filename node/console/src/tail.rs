@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response, Sse};
 use node_core::log::Tail;
 use tokio::time::{Instant, sleep};
 
+use super::decoding::RecordDecoder;
 use super::records;
 use super::request::Request;
 
@@ -19,6 +20,7 @@ const LIFE: Duration = Duration::from_secs(20);
 struct Events {
     request: Request,
     tail: Tail,
+    decoder: RecordDecoder,
     until: Instant,
 }
 
@@ -27,7 +29,7 @@ pub fn events(request: Request) -> Response {
         Ok(tail) => tail,
         Err(failure) => return failure.into_response(),
     };
-    let events = Events { request, tail, until: Instant::now() + LIFE };
+    let events = Events { request, tail, decoder: RecordDecoder::default(), until: Instant::now() + LIFE };
     Sse::new(futures::stream::unfold(events, Events::next)).into_response()
 }
 
@@ -41,7 +43,8 @@ impl Events {
         let found = self.request.rooms.log.newest(&mut self.tail).await;
         // The browser reconnects, and is told why the stream has ended.
         let topic = self.request.readable_topic().ok()?;
-        let rows = records::rows(&self.request, &topic, &found).await.ok()?;
+        self.decoder.refresh(&self.request);
+        let rows = records::rows(&self.request, &mut self.decoder, &topic, &found).await.ok()?;
         // A carriage return would end a line of the event.
         let rows: String = rows.iter().map(|row| row.0.replace('\r', "&#13;")).collect();
         Some((Ok(Event::default().id(self.tail.resume_token()).retry(INTERVAL).data(rows)), self))

@@ -71,6 +71,23 @@ async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_search_says_that_it_cannot_decode_the_records_of_an_older_leader() {
+    let mut world = World::new(3, 3);
+    world.formats.insert(3, Formats::PREVIOUS);
+    let nodes = world.found().await;
+    topic(&nodes.iter().map(|node| node.rooms()).collect::<Vec<_>>(), "mixed", 3, 1).await;
+    let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
+    loop {
+        let page = fetch(nodes[0].addresses().admin, "/console/records?topic=mixed&value=x").await.2;
+        if page.contains("Binary values were not decoded") && page.contains("The search is complete.") {
+            break;
+        }
+        assert!(tokio::time::Instant::now() < until, "{page}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nodes_report_their_state_and_older_builds_are_not_asked() {
     let mut world = World::new(3, 3);
     world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });

@@ -1,6 +1,7 @@
 //! `flotilla topic consume NAME`: reads partitions, alone or as a member of a group, and follows until ctrl-c.
 //! Records of one partition come in order; between partitions there is none. A group commits only what is printed.
 
+mod decoding;
 mod printer;
 mod reader;
 
@@ -9,6 +10,7 @@ use clap::Args;
 use node_core::config::units::{SeekTo, Whence};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::decoding::RecordDecoder;
 use self::printer::{Layout, Printer};
 use self::reader::Reader;
 use crate::client::{Client, Member, Offsets};
@@ -52,12 +54,16 @@ pub struct Consume {
     /// Join this consumer group, resume from its offsets, and commit the offsets of printed records
     #[arg(long, short = 'G', short_alias = 'g', conflicts_with = "partition")]
     group: Option<String>,
+    /// Show Avro and Protobuf keys and values as JSON. Avro needs permission to read the topic _schemas
+    #[arg(long)]
+    decode: bool,
     #[command(flatten)]
     layout: Layout,
 }
 
 pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Result<()> {
     let topic = &options.name;
+    let printer = Printer::new(topic, format, &options.layout)?;
     let start = match (options.start, options.last) {
         (Some(_), Some(_)) => bail!("--last and --start both set the start position: use only one"),
         (start, last) => start.or(last.map(Whence::Last)).unwrap_or(Whence::At(SeekTo::Start)),
@@ -73,8 +79,9 @@ pub async fn run(client: Client, format: Format, options: Consume) -> anyhow::Re
         Some(until) => Some(offsets(&client, topic, &partitions, until).await?),
         None => None,
     };
-    let printer = Printer::new(topic, format, &options.layout);
-    let reader = Reader { client: &client, topic, printer, left: options.count.unwrap_or(u64::MAX), positions, ends };
+    let decoder = options.decode.then(RecordDecoder::default);
+    let reader =
+        Reader { client: &client, topic, printer, decoder, left: options.count.unwrap_or(u64::MAX), positions, ends };
     match &options.group {
         Some(group) => {
             in_group(reader, group).await.with_context(|| format!("cannot consume as a member of group {group}"))

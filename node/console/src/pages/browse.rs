@@ -10,8 +10,10 @@ use node_core::config::units::{SeekTo, Whence};
 use node_core::log::{BrowseDirection, FOLLOWED_MAX, RecordFilter, Search};
 use node_core::queues::EntryQuery;
 
+use crate::decoding::RecordDecoder;
 use crate::failure::Result;
 use crate::frame::Page;
+use crate::matching;
 use crate::records::{Entries, heads, rows};
 use crate::request::{POSITIONS, Request};
 use crate::text::{counted, url};
@@ -65,11 +67,13 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
         @if let Some(place) = &page.older { (button(&request.with(&[("older", place), ("newer", "")]), "Older")) }
         (button(&request.with(&[("from", "earliest"), ("older", ""), ("newer", "")]), "Read from the start"))
     };
-    let rows = rows(request, topic, &page.records).await?;
+    let mut decoder = RecordDecoder::default();
+    let rows = rows(request, &mut decoder, topic, &page.records).await?;
     Ok(html! {
         @if let Some(failure) = page.failure {
             (last_row(incomplete(Some(&format!("some records could not be read: {failure}")))))
         }
+        @if let Some(reason) = decoder.schema_problem.as_deref() { (last_row(incomplete(Some(reason)))) }
         @for row in &rows { (row) }
         (last_row(end))
     })
@@ -104,15 +108,26 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
 
     let before = request.number::<u32>("found")?.unwrap_or(0) as usize;
     let wanted = ROWS - before % ROWS;
-    let found = request.rooms.log.search(&mut search, wanted).await?;
-    let rows = rows(request, topic, &found).await?;
+    let mut decoder = RecordDecoder::default();
+    let found = Box::pin(matching::find(request, &mut decoder, &mut search, wanted)).await?;
+    let rows = rows(request, &mut decoder, topic, &found.records).await?;
     let total = before + rows.len();
     let is_full = rows.len() == wanted;
+    let unreadable = request.number::<u64>("unreadable")?.unwrap_or(0).saturating_add(found.unreadable);
+    let old_leader = if found.has_old_leader { "1" } else { request.text("old-leader") };
 
     let end = html! {
         span { (counted(total as u64, "record")) " found. " }
+        @if unreadable > 0 { span { (counted(unreadable, "binary value")) " could not be decoded. " } }
+        @if !old_leader.is_empty() { span { "Binary values were not decoded on nodes that run an older version. " } }
+        (incomplete(decoder.schema_problem.as_deref()))
         @if let Some(token) = search.resume_token() {
-            @let next = request.with(&[("resume", &token), ("found", &total.to_string())]);
+            @let next = request.with(&[
+                ("resume", &token),
+                ("found", &total.to_string()),
+                ("unreadable", &unreadable.to_string()),
+                ("old-leader", old_leader),
+            ]);
             progress aria-label="Search progress" value=(format!("{:.3}", search.progress())) max="1" {}
             button #more hx-get=(next) hx-trigger=(if is_full { "click" } else { "load, click" }) hx-sync="this:drop"
                 hx-select="#found tbody tr" hx-target="closest tr" hx-swap="outerHTML" {

@@ -8,6 +8,7 @@ use node_core::delivery::{CursorConsumer, CursorMessage, CursorMessageState, Nam
 use node_core::monitor::Lag;
 use node_core::queues::{EntryForm, EntryReport};
 
+use crate::decoding::{Previews, RecordDecoder, binary_position};
 use crate::failure::Result;
 use crate::frame::Page;
 use crate::listing::{Key, Listing};
@@ -36,6 +37,11 @@ pub async fn one(request: &Request) -> Result<Page> {
         let offsets: Vec<i64> = peeked.iter().map(|message| message.offset).collect();
         found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
     }
+    let mut previews = Previews::default();
+    if let (None, Some(Ok(peeked))) = (&entries, &peeked) {
+        let binary = peeked.iter().filter_map(|it| binary_position(cursor.partition, it.record.as_ref()?)).collect();
+        previews = RecordDecoder::default().previews(request, &cursor.topic, binary).await;
+    }
 
     let mut shown = vec![("Behind", lag_time(Lag::of_cursor(&cursor)))];
     shown.extend(counts(&cursor).map(|(label, number)| (label, known(number.map(count)))));
@@ -52,7 +58,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         (notices(&cursor))
         (figures(&shown))
         @match peeked {
-            Some(Ok(peeked)) => { (messages(request, &cursor, &peeked, entries.as_ref(), &found)) }
+            Some(Ok(peeked)) => { (messages(request, &cursor, &peeked, entries.as_ref(), &found, &previews)) }
             Some(Err(error)) => { (problem(&error.to_string())) }
             None => { p.notice.plain { "You do not have permission to read the messages of this cursor." } }
         }
@@ -117,6 +123,7 @@ fn messages(
     peeked: &[CursorMessage],
     entries: Option<&Entries>,
     found: &BTreeMap<i64, EntryReport>,
+    previews: &Previews,
 ) -> Markup {
     let form = entries.map(|entries| entries.form);
     let (first, last) = match form {
@@ -148,8 +155,10 @@ fn messages(
                 } @else if let Some(record) = &message.record {
                     td.time { (time(record.timestamp_ms)) }
                     td.value {
-                        @if record.value.is_some() || record.headers.is_empty() { (nullable(record.value.as_deref())) }
-                        @else { @for header in &record.headers { code { (header.name) "=" (header.value) } " " } }
+                        @if let Some(preview) = previews.value(cursor.partition, record.offset) { (preview) }
+                        @else if record.value.is_some() || record.headers.is_empty() {
+                            (nullable(record.value.as_deref()))
+                        } @else { @for header in &record.headers { code { (header.name) "=" (header.value) } " " } }
                     }
                 } @else { td.faint colspan="2" { "The record was deleted from the log." } }
             }

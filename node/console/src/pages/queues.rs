@@ -14,6 +14,7 @@ use node_core::queues::{
 };
 
 use super::transactions;
+use crate::decoding::{Previews, RecordDecoder, binary_position};
 use crate::failure::Result;
 use crate::frame::{Page, section_of};
 use crate::listing::{Key, Listing};
@@ -123,6 +124,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     } else {
         html! {}
     };
+    let previews = previews(request, &report.topic, cursor.as_ref().ok()).await;
 
     let body = html! {
         @if queue.is_stream_in_name_only() {
@@ -134,7 +136,7 @@ pub async fn one(request: &Request) -> Result<Page> {
         @match &cursor {
             Ok(cursor) => {
                 (card("Message states", strip(request, cursor)))
-                @if permit.is_some() { (messages(request, &report.topic, cursor, &consumers)) }
+                @if permit.is_some() { (messages(request, &report.topic, cursor, &consumers, &previews)) }
                 @else { p.notice.plain { "You do not have permission to read the messages of this queue." } }
             }
             Err(error) => { (problem(&error.to_string())) }
@@ -217,7 +219,19 @@ fn redrive(queue: &Queue) -> Markup {
     html! { a.button.primary href={ (queue_url("redrive", queue)) "&step=plan" } { "Redrive" } }
 }
 
-fn messages(request: &Request, topic: &str, cursor: &QueueCursorView, consumers: &[QueueConsumer]) -> Markup {
+async fn previews(request: &Request, topic: &str, cursor: Option<&QueueCursorView>) -> Previews {
+    let Some(cursor) = cursor else { return Previews::default() };
+    let binary = cursor.messages.iter().filter_map(|message| binary_position(0, message.record.as_ref()?)).collect();
+    RecordDecoder::default().previews(request, topic, binary).await
+}
+
+fn messages(
+    request: &Request,
+    topic: &str,
+    cursor: &QueueCursorView,
+    consumers: &[QueueConsumer],
+    previews: &Previews,
+) -> Markup {
     let rows = html! {
         @for MessageView { peeked, holder, record } in cursor.messages.iter().take(MESSAGES) {
             @let state = STATES[peeked.state as usize];
@@ -235,7 +249,7 @@ fn messages(request: &Request, topic: &str, cursor: &QueueCursorView, consumers:
                 (numbers(&[count(peeked.failures)]))
                 @if let Some(record) = record {
                     td.time { (time(record.timestamp_ms)) }
-                    td.value { (nullable(record.value.as_deref())) }
+                    td.value { (previews.value(0, record.offset).unwrap_or_else(|| nullable(record.value.as_deref()))) }
                 } @else { td.faint colspan="2" { "Click the offset to read this message." } }
             }
         }

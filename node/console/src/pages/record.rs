@@ -12,10 +12,12 @@ use node_core::access::{Permit, Read};
 use node_core::config::units::{SeekTo, Whence};
 use node_core::log::{LabelledRecord, RecordView, Uncommitted};
 use node_core::queues::{EntryForm, EntryReport};
+use node_decode::DecodeError;
 use serde_json::Value;
 
 use super::browse::{controls, turn};
 use crate::body;
+use crate::decoding::{Outcome, RecordDecoder};
 use crate::failure::{Failure, Result};
 use crate::frame::Page;
 use crate::records::{Entries, death, nullable};
@@ -36,6 +38,8 @@ pub async fn page(request: &Request) -> Result<Page> {
         request.rooms.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
         request.rooms.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
     );
+    let mut decoder = RecordDecoder::default();
+    let decoded = Box::pin(decoder.record(request, &topic, &record)).await.unwrap_or_default();
     let image = request.rooms.image();
     let queue = image.queue_of_topic(topic.id);
 
@@ -44,6 +48,9 @@ pub async fn page(request: &Request) -> Result<Page> {
         ("timestamp".to_owned(), format!("{} ({})", time(record.timestamp_ms), record.timestamp_ms)),
         ("key".to_owned(), record.key.clone().unwrap_or_else(|| "null".to_owned())),
     ];
+    if let Some(Ok(key)) = &decoded.key {
+        kafka.push((format!("key as {}", key.label()), shortened(&key.json)));
+    }
     kafka.extend(record.headers.iter().map(|header| (format!("header {}", header.name), header.value.clone())));
     let amqp: Vec<_> = record.amqp.iter().map(|field| (field.name.clone(), field.value.clone())).collect();
 
@@ -62,7 +69,8 @@ pub async fn page(request: &Request) -> Result<Page> {
             p.notice.warn { b { "This message was dead-lettered: " } (death(last)) "." }
         }
         @if let Err(error) = &value { (incomplete(Some(&format!("the body is shown as text only: {error}")))) }
-        @if has_body { (body_card(&topic, &record, value.as_deref().ok(), request.text("view"))) }
+        (incomplete(decoder.schema_problem.as_deref()))
+        @if has_body { (body_card(&topic, &record, value.as_deref().ok(), &decoded.value, request.text("view"))) }
         @if let Some(deaths) = deaths { (death_table(request, queue.map(|queue| &*queue.vhost), &deaths)) }
         div.pair { (card("Kafka view", fields(&kafka))) (card("AMQP view", fields(&amqp))) }
     };
@@ -163,19 +171,23 @@ fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {
 }
 
 /// `value` is the start of the body; a leader of an older build does not give it.
-fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, wanted: &str) -> Markup {
+fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, decoded: &Outcome, wanted: &str) -> Markup {
     let title = format!("Body, {}", bytes(record.value_bytes));
     let (Some(text), Some(value)) = (&record.value, value) else {
         return card(&title, html! { pre { (nullable(record.value.as_deref())) } });
     };
 
     let is_cut = record.value_bytes > value.len() as u64;
-    let json = if is_cut { None } else { body::json(value) };
+    let json = match decoded {
+        Some(Ok(decoded)) => Some(body::json(decoded.json.as_bytes()).unwrap_or_else(|| shortened(&decoded.json))),
+        _ if is_cut => None,
+        _ => body::json(value),
+    };
     let views: &[&str] = if json.is_some() { &["JSON", "Text", "Hex"] } else { &["Text", "Hex"] };
-    let fitting = if body::is_text(value, is_cut) { views[0] } else { "Hex" };
+    let fitting = if json.is_some() || body::is_text(value, is_cut) { views[0] } else { "Hex" };
     let view = if views.contains(&wanted) { wanted } else { fitting };
     let (content, most) = match (view, json) {
-        ("JSON", Some(json)) => (json, SHOWN_BYTES),
+        ("JSON", Some(json)) => (json, usize::MAX),
         ("Hex", _) => (body::hex(&value[..value.len().min(HEX_BYTES)]), HEX_BYTES),
         _ => (text.clone(), SHOWN_BYTES),
     };
@@ -188,11 +200,21 @@ fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, wanted: &
             a.button href=(here.replacen("record", "download", 1)) download { "Download" }
         }
         pre.hex[view == "Hex"] { code { (content) } }
+        @match decoded {
+            Some(Ok(decoded)) => { p.note { "Format: " (decoded.label()) "." } }
+            None | Some(Err(DecodeError::UnknownFormat)) => {}
+            Some(Err(error)) => { p.note { "The body is not decoded: " (error.to_string()) "." } }
+        }
         @if record.value_bytes > most as u64 {
             p.note { "Showing the first " (bytes(most as u64)) ". Click Download to get the whole body." }
         }
     };
     card(&title, body)
+}
+
+fn shortened(json: &str) -> String {
+    let end = json.floor_char_boundary(SHOWN_BYTES);
+    format!("{}{}", &json[..end], if end < json.len() { "…" } else { "" })
 }
 
 /// Takes the header `x-death` out of the record's fields, unless it is cut or is not what a broker writes.

@@ -5,10 +5,14 @@ use std::io::{self, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use clap::Args;
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use node_decode::Decoded;
 use serde::Serialize;
+use serde_json::value::RawValue;
 use wire::kafka::batch::Record;
 
+use super::decoding::DecodedRecord;
 use crate::output::{Format, escape, escapes_bodies};
 use crate::topic::escape::{next_byte, unescape};
 
@@ -30,6 +34,15 @@ pub struct Layout {
     /// Do not escape control characters on a terminal. Output to a pipe is never escaped
     #[arg(long)]
     raw: bool,
+    /// Encoding of keys, values and header values with -o json. auto uses base64 only for bytes that are not UTF-8
+    #[arg(long, value_enum, default_value = "auto")]
+    encoding: Encoding,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Encoding {
+    Auto,
+    Base64,
 }
 
 #[derive(Clone, Debug)]
@@ -88,10 +101,15 @@ pub struct Printer<'a> {
     parts: Vec<Part>,
     null: &'static [u8],
     is_escaping: bool,
+    encoding: Encoding,
 }
 
 impl<'a> Printer<'a> {
-    pub fn new(topic: &'a str, format: Format, layout: &Layout) -> Self {
+    pub fn new(topic: &'a str, format: Format, layout: &Layout) -> anyhow::Result<Self> {
+        if layout.encoding == Encoding::Base64 && format != Format::Json {
+            anyhow::bail!("--encoding applies only to JSON output: add -o json");
+        }
+
         let literal = |text: &str| unescape(text).into_iter().map(Part::Byte).collect::<Vec<_>>();
         let value = [vec![Part::Value], literal(&layout.delimiter)].concat();
         let parts = match (&layout.format, &layout.key_separator) {
@@ -99,21 +117,32 @@ impl<'a> Printer<'a> {
             (None, Some(separator)) => [vec![Part::Key], literal(separator), value].concat(),
             (None, None) => value,
         };
-        Self {
+        Ok(Self {
             topic,
             format,
             parts,
             null: if layout.null { b"NULL" } else { b"" },
             is_escaping: escapes_bodies(layout.raw),
-        }
+            encoding: layout.encoding,
+        })
     }
 
-    pub fn print(&self, partition: i32, record: &Record, out: &mut impl Write) -> io::Result<()> {
+    pub fn print(
+        &self,
+        partition: i32,
+        mut record: Record,
+        decoded: DecodedRecord,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         if self.format == Format::Json {
-            let line = serde_json::to_string(&Line::new(self.topic, partition, record))?;
+            let line = serde_json::to_string(&Line::new(self.topic, partition, &record, decoded, self.encoding)?)?;
             return writeln!(out, "{}", if self.is_escaping { escape::json(&line) } else { line });
         }
-        let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i32);
+
+        // The lengths describe what is printed, so that %R still frames the output.
+        record.key = decoded.key.map(|key| Bytes::from(key.json)).or(record.key);
+        record.value = decoded.value.map(|value| Bytes::from(value.json)).or(record.value);
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i32);
         self.parts.iter().try_for_each(|part| match part {
             Part::Byte(byte) => out.write_all(&[*byte]),
             Part::Topic => out.write_all(self.topic.as_bytes()),
@@ -125,7 +154,7 @@ impl<'a> Printer<'a> {
             Part::Value => self.field(record.value.as_deref().unwrap_or(self.null), escape::lines, out),
             Part::ValueLength => write!(out, "{}", length(&record.value)),
             Part::BinaryValueLength => out.write_all(&length(&record.value).to_be_bytes()),
-            Part::Headers => self.headers(record, out),
+            Part::Headers => self.headers(&record, out),
         })
     }
 
@@ -157,10 +186,36 @@ struct Line<'a> {
     value_encoding: Option<&'static str>,
     /// In the order of `headers`.
     header_encodings: Vec<Option<&'static str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_decoded: Option<DecodedField>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_decoded: Option<DecodedField>,
+}
+
+#[derive(Serialize)]
+struct DecodedField {
+    format: String,
+    schema_id: Option<u32>,
+    guessed: bool,
+    data: Box<RawValue>,
+}
+
+impl DecodedField {
+    fn new(decoded: Decoded) -> serde_json::Result<Self> {
+        let Decoded { format, schema_id, is_guess, json } = decoded;
+        Ok(Self { format: format.to_lowercase(), schema_id, guessed: is_guess, data: RawValue::from_string(json)? })
+    }
 }
 
 impl<'a> Line<'a> {
-    fn new(topic: &'a str, partition: i32, record: &Record) -> Self {
+    fn new(
+        topic: &'a str,
+        partition: i32,
+        record: &Record,
+        decoded: DecodedRecord,
+        wanted: Encoding,
+    ) -> serde_json::Result<Self> {
+        let encode = |bytes: &[u8]| encode(bytes, wanted);
         let (key, key_encoding) = record.key.as_deref().map(encode).unzip();
         let (value, value_encoding) = record.value.as_deref().map(encode).unzip();
         let headers = record.headers.clone().map(|header| {
@@ -169,7 +224,7 @@ impl<'a> Line<'a> {
         });
         let (headers, header_encodings) = headers.unzip();
         let Record { offset, timestamp_ms, .. } = *record;
-        Self {
+        Ok(Self {
             topic,
             partition,
             offset,
@@ -180,11 +235,16 @@ impl<'a> Line<'a> {
             key_encoding,
             value_encoding,
             header_encodings,
-        }
+            key_decoded: decoded.key.map(DecodedField::new).transpose()?,
+            value_decoded: decoded.value.map(DecodedField::new).transpose()?,
+        })
     }
 }
 
 /// Bytes as text, and the name of the encoding as `queue peek` gives it.
-fn encode(bytes: &[u8]) -> (String, &'static str) {
-    str::from_utf8(bytes).map_or_else(|_| (BASE64.encode(bytes), "base64"), |text| (text.to_owned(), "string"))
+fn encode(bytes: &[u8], wanted: Encoding) -> (String, &'static str) {
+    match str::from_utf8(bytes) {
+        Ok(text) if wanted == Encoding::Auto => (text.to_owned(), "string"),
+        _ => (BASE64.encode(bytes), "base64"),
+    }
 }

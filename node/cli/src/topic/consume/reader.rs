@@ -4,6 +4,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use super::decoding::RecordDecoder;
 use super::printer::Printer;
 use crate::client::{Backoff, Client, Error, Fetched, Offsets, Position};
 
@@ -14,6 +15,7 @@ pub struct Reader<'a> {
     pub client: &'a Client,
     pub topic: &'a str,
     pub printer: Printer<'a>,
+    pub decoder: Option<RecordDecoder>,
     /// Records still to print.
     pub left: u64,
     /// The next offset of each partition that is read.
@@ -60,24 +62,31 @@ impl Reader<'_> {
     async fn round(&mut self) -> anyhow::Result<()> {
         let groups = self.client.by_leader(self.open()).await?;
         let outcomes = futures::future::join_all(groups.iter().map(|group| self.client.fetch(group, WAIT))).await;
-        for fetched in outcomes.iter().flatten().flatten() {
-            self.print(fetched)?;
+        let responses: Vec<&Fetched> = outcomes.iter().flatten().flatten().collect();
+        for fetched in responses {
+            self.print(fetched).await?;
         }
         outcomes.into_iter().find_map(Result::err).map_or(Ok(()), |error| Err(error.into()))
     }
 
-    fn print(&mut self, fetched: &Fetched) -> anyhow::Result<()> {
+    async fn print(&mut self, fetched: &Fetched) -> anyhow::Result<()> {
         let partition = fetched.partition;
         let Some(&offset) = self.positions.get(&partition) else { return Ok(()) };
         let mut position = Position { topic: self.topic.to_owned(), partition, offset };
         let end = self.end(partition);
+        let records = fetched.records(&mut position)?;
+        if let Some(decoder) = &mut self.decoder {
+            decoder.prepare(self.client, &records).await;
+        }
+
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-        for record in fetched.records(&mut position)? {
+        for record in records {
             if self.left == 0 || record.offset >= end {
                 position.offset = record.offset;
                 break;
             }
-            self.printer.print(partition, &record, &mut out)?;
+            let decoded = self.decoder.as_mut().map(|decoder| decoder.decode(&record)).unwrap_or_default();
+            self.printer.print(partition, record, decoded, &mut out)?;
             self.left -= 1;
         }
         out.flush()?;
