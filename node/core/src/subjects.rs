@@ -22,6 +22,7 @@ mod channel_table;
 mod channels;
 mod consumers;
 mod deleted;
+pub mod jetstream;
 mod links;
 mod push_claim;
 mod route;
@@ -60,6 +61,7 @@ pub use session::{
 };
 pub use store::{StoreOptions, Stored};
 pub use streams::StreamFailure;
+pub(crate) use streams::check_indexing;
 pub use table::Receiver;
 pub use words::{NATS_VERSION, server_name, time_text};
 

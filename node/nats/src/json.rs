@@ -1,4 +1,5 @@
 //! JSON as JetStream has it: requests within bounds, times as RFC 3339, and durations in nanoseconds.
+pub use node_core::subjects::jetstream::{NANOS_PER_MS, is_set, limit, ms};
 pub use node_core::subjects::time_text as time;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -7,8 +8,6 @@ use super::failure::{Failure, Result};
 
 const BYTES_MAX: usize = 256 << 10;
 const DEPTH_MAX: usize = 16;
-pub const NANOS_PER_MS: i64 = 1_000_000;
-pub const NANOS_PER_SECOND: i64 = 1_000 * NANOS_PER_MS;
 
 /// Reads a request. An empty one has no fields, and neither does a null.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
@@ -50,32 +49,10 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// Whether a field asks for something. Clients send many with the value that asks for nothing.
-pub fn is_set(value: &Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::Bool(is_set) => *is_set,
-        Value::Number(number) => number.as_i64() != Some(0),
-        Value::String(text) => !matches!(text.as_str(), "" | "none" | "default" | "0001-01-01T00:00:00Z"),
-        Value::Array(elements) => !elements.is_empty(),
-        Value::Object(fields) => fields.values().any(is_set),
-    }
-}
-
 /// The first whole ms that is not before a time.
 pub fn time_ms(text: &str) -> Result<i64> {
     let time: jiff::Timestamp = text.parse().map_err(|_| Failure::new(400, 10025, format!("invalid time {text}")))?;
     Ok(time.as_millisecond() + i64::from(i64::from(time.subsec_nanosecond()) % NANOS_PER_MS > 0))
-}
-
-/// A positive duration in whole ms, rounded up.
-pub fn ms(nanos: i64) -> Option<i64> {
-    (nanos > 0).then(|| (nanos - 1) / NANOS_PER_MS + 1)
-}
-
-/// A limit. Both 0 and -1 stand for none.
-pub fn limit(number: i64) -> Option<u64> {
-    u64::try_from(number).ok().filter(|number| *number > 0)
 }
 
 #[cfg(test)]

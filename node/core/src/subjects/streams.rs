@@ -13,7 +13,7 @@ use wire::nats::is_word;
 use super::{BoundStream, SubjectSession, Subjects};
 use crate::access::{Action, Delete, Describe, Forbidden, Guarded, Permit};
 use crate::cluster::random_topic_id;
-use crate::delivery::{StreamError, StreamHandle};
+use crate::delivery::{Delivery, StreamError, StreamHandle};
 use crate::queues::TopologyFailure;
 
 /// How often, and how many times, a change looks whether the log obeys its new rules.
@@ -40,6 +40,20 @@ impl From<Forbidden> for StreamFailure {
     fn from(forbidden: Forbidden) -> Self {
         Self::Stream(forbidden.into())
     }
+}
+
+/// Rejects new rules that need an index by subject, if the stream already holds messages without one.
+pub(crate) async fn check_indexing(
+    delivery: &Delivery,
+    known: &BoundStream,
+    rules: &SubjectStream,
+) -> Result<(), StreamFailure> {
+    let adds_index = rules.limits.is_indexed && !known.rules.limits.is_indexed;
+    if adds_index && delivery.streams().describe(&Permit::node(known.stream.clone())).await?.length > 0 {
+        let why = "max_msgs_per_subject or allow_rollup_hdrs can be enabled only while the stream is empty";
+        return Err(StreamFailure::Invalid(why.to_owned()));
+    }
+    Ok(())
 }
 
 impl Subjects {
@@ -126,11 +140,8 @@ impl SubjectSession {
         let version = known.map_or(0, |known| known.rules.limits.version) + 1;
         rules.limits.version = version;
         let streams = self.subjects.delivery().streams();
-        if let Some(known) = known.filter(|known| rules.limits.is_indexed && !known.rules.limits.is_indexed)
-            && streams.describe(&Permit::node(known.stream.clone())).await?.length > 0
-        {
-            let why = "max_msgs_per_subject or allow_rollup_hdrs can be enabled only while the stream is empty";
-            return Err(StreamFailure::Invalid(why.to_owned()));
+        if let Some(known) = known {
+            check_indexing(self.subjects.delivery(), known, &rules).await?;
         }
 
         let topic = known.map_or_else(random_topic_id, |known| known.stream.queue().topic);

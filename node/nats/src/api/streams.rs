@@ -16,7 +16,7 @@ use super::{DESCRIPTIONS_MAX, Listing, NAMES_MAX, cluster_of};
 use crate::client::Client;
 use crate::failure::{Failure, Result};
 use crate::json;
-use crate::stream::{Config, StreamConfig};
+use crate::stream::{Config, StreamConfig, read_config};
 
 /// The streams whose leaders are asked at a time.
 const AT_ONCE: usize = 32;
@@ -35,7 +35,7 @@ struct InfoRequest {
 
 /// Clients set `allow_msg_ttl` unasked, so a cluster that cannot store the field drops it.
 fn storable(client: &Client, name: &str, request: &[u8]) -> Result<Config> {
-    let mut config = Config::read(name, request)?;
+    let mut config = read_config(name, request)?;
     match client.shared.image().require(Level::V5) {
         Ok(()) => {}
         Err(too_low) if config.limits.subject_delete_marker_ttl > 0 => {
