@@ -260,6 +260,14 @@ impl Command {
         }
     }
 
+    /// Applies the command to a private copy of the image, to learn what the controller would do.
+    pub fn try_on(self, draft: &mut Image) -> Outcome {
+        match draft.require(self.level()) {
+            Ok(()) => draft.apply(self, 0).1,
+            Err(too_low) => self.refused(&too_low.to_string()),
+        }
+    }
+
     /// Whether the command only asks whether it would be accepted.
     fn is_dry(&self) -> bool {
         match self {

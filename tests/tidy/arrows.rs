@@ -66,6 +66,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "monitor",
         ],
     ),
+    ("manifest", &["base", "access", "cluster", "delivery", "queues", "subjects", "rooms"]),
     ("listening", &["base", "cluster"]),
     ("kafka", &["message", "base", "access", "log", "cluster", "groups", "delivery", "shares", "listening"]),
     ("amqp", &["message", "base", "access", "cluster", "delivery", "queues", "listening"]),
@@ -75,7 +76,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         "admin",
         &[
             "message", "base", "access", "log", "cluster", "groups", "delivery", "queues", "subjects", "backup",
-            "archive", "monitor", "rooms",
+            "archive", "monitor", "rooms", "manifest",
         ],
     ),
     ("console", &["message", "base", "access", "log", "cluster", "groups", "delivery", "queues", "monitor", "rooms"]),
@@ -86,7 +87,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "message", "base", "access", "cluster", "groups", "delivery", "queues", "backup", "archive", "monitor",
-            "admin", "client", "bench",
+            "admin", "client", "bench", "manifest",
         ],
     ),
 ];

@@ -56,7 +56,7 @@ pub(super) use queues::refuse_growth;
 pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
 pub use stream_arguments::{RetentionArguments, age_ms};
-pub(super) use streams::TOPIC_CONFIGS as STREAM_CONFIGS;
+pub use streams::TOPIC_CONFIGS as STREAM_CONFIGS;
 pub use streams::{NewStream, Origin, StreamSwitch};
 pub use strings::PutStrings;
 pub use subjects::{PutStream, SUBJECTS_EXCHANGE, SubjectStream};

@@ -19,6 +19,7 @@ mod json;
 mod leaders;
 mod listener;
 mod management;
+mod manifest;
 mod monitor;
 mod named_cursors;
 mod nats;

@@ -15,6 +15,7 @@ use node_core::access;
 use node_core::base::{self, AskError};
 use node_core::cluster::{NotBegun, NotSecured, NotSet, TransferError};
 use node_core::groups::NotRebalanced;
+use node_core::manifest::ApplyError;
 use node_core::queues::TopologyFailure;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -202,6 +203,19 @@ impl From<NotSecured> for Problem {
                 Self { causes, ..Self::conflict(detail) }
             }
             NotSecured::Controller(_) | NotSecured::Tls(_) => Self::unavailable(detail),
+        }
+    }
+}
+
+impl From<ApplyError> for Problem {
+    fn from(error: ApplyError) -> Self {
+        let detail = error.to_string();
+        match error {
+            ApplyError::Security(error) => error.into(),
+            ApplyError::Topology(error) => error.into(),
+            ApplyError::Invalid(causes) => Self { causes, ..Self::unprocessable(detail) },
+            ApplyError::Unconfirmed(causes) => Self { causes, ..Self::conflict(detail) },
+            ApplyError::Interrupted { .. } => Self::unavailable(detail),
         }
     }
 }

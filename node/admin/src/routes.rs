@@ -8,6 +8,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use model::controller::security::Role;
 use node_core::access::{AccessKind, RequiredAccess};
+use node_core::manifest::{APPLY_ACCESS, EXPORT_ACCESS};
 use node_core::rooms::Rooms;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -16,7 +17,7 @@ use utoipa_axum::routes;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
-use super::{archive, connections, quotas};
+use super::{archive, connections, manifest, quotas};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
     transactions, users,
@@ -68,7 +69,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
         .with_state(rooms)
 }
 
-fn groups() -> [(RequiredAccess, Group); 8] {
+fn groups() -> [(RequiredAccess, Group); 10] {
     [
         (RequiredAccess::VIEW, viewing()),
         (RequiredAccess::READ_MESSAGES, reading_messages()),
@@ -76,6 +77,8 @@ fn groups() -> [(RequiredAccess, Group); 8] {
         (RequiredAccess::OPERATE, operating()),
         (RequiredAccess::new(Role::Admin, AccessKind::Change), beginning_copies()),
         (RequiredAccess::new(Role::Admin, AccessKind::Use), backing_up()),
+        (APPLY_ACCESS, Group::new().routes(routes!(manifest::apply))),
+        (EXPORT_ACCESS, Group::new().routes(routes!(manifest::export))),
         (RequiredAccess::SEE_SECURITY, seeing_security()),
         (RequiredAccess::ADMINISTER, administering()),
     ]

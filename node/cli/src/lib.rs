@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod apply;
 mod archive;
 mod backup;
 pub mod bench;
@@ -125,6 +126,14 @@ enum Command {
     Tls(Noun<security::TlsVerb>),
     /// Client authentication: status, require
     Login(Noun<security::LoginVerb>),
+    /// Create and update the topics, queues, users and other objects that a TOML file names
+    #[command(after_help = "Examples:
+  flotilla apply shop.toml --dry-run
+  flotilla apply shop.toml")]
+    Apply(apply::Options),
+    /// Print the cluster's objects as a TOML file for `flotilla apply`, without secrets
+    #[command(after_help = "Examples:\n  flotilla export > cluster.toml")]
+    Export(Admin),
     /// Continuous backup to a directory or S3: on, off, status, now, ls, verify, fetch
     Archive(Noun<archive::Verb>),
     /// Back up a running cluster to a directory
@@ -290,6 +299,8 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::User(noun) => noun.run(user::run),
         Command::Tls(noun) => noun.run(security::tls),
         Command::Login(noun) => noun.run(security::login),
+        Command::Apply(options) => on_runtime(apply::run(options)),
+        Command::Export(options) => on_runtime(apply::export(&options.admin)),
         Command::Archive(noun) => noun.run(archive::run),
         Command::Backup(options) => on_runtime(backup::run(options)),
         Command::Restore(options) => on_runtime(restore::run(options)),

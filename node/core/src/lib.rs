@@ -21,6 +21,7 @@ pub mod keys;
 pub mod listening;
 pub mod log;
 mod log_limit;
+pub mod manifest;
 pub mod message;
 pub mod metrics;
 pub mod monitor;

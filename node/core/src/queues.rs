@@ -60,6 +60,7 @@ pub use redrive::Redriven;
 pub use restore::{NotRestored, RestorePlan, RestoreRequest};
 pub use rules::Rules;
 pub use streams::KeyError;
+pub(crate) use topology::await_first_leader;
 pub use topology::{
     ArgumentError, ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
     ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, STREAM_IN_NAME_ONLY,

@@ -19,7 +19,7 @@ use crate::ids::{PartitionIndex, TopicId};
 
 /// The configs of a topic that is made for a stream: only the stream's own limits delete, and ids follow the leader's
 /// time. They are its defaults too, since Kafka's AlterConfigs erases the keys that it does not name.
-pub(in crate::controller) const TOPIC_CONFIGS: [(&str, &str); 3] =
+pub const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("message.timestamp.type", "LogAppendTime"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// The value of `x-queue-type`.

@@ -39,7 +39,7 @@ fn is_wildcard(acl: &AclEntry) -> bool {
 }
 
 /// A name that was probably meant as a pattern or a list. Group ids and Redis keys may contain any character.
-fn misread_name(acl: &AclEntry) -> Option<String> {
+pub fn misread_name(acl: &AclEntry) -> Option<String> {
     let AclEntry { kind, name, .. } = acl;
     if is_wildcard(acl) || !matches!(kind, Kind::Topic | Kind::Group | Kind::TransactionalId) {
         return None;

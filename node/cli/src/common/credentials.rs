@@ -167,7 +167,7 @@ pub fn first_line(text: &str) -> &str {
     text.lines().next().unwrap_or_default()
 }
 
-fn read_text(path: &Path) -> anyhow::Result<String> {
+pub fn read_text(path: &Path) -> anyhow::Result<String> {
     let unreadable = || format!("cannot read {}", path.display());
     Ok(text::decode(&fs::read(path).with_context(unreadable)?).with_context(unreadable)?.into_owned())
 }

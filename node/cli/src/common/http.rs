@@ -31,6 +31,8 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
 /// A download waits for a disk that serves producers first.
 const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(60);
+/// Thousands of new queues elect their leaders a few at a time.
+const BULK_DEADLINE: Duration = Duration::from_secs(15 * 60);
 /// A piece of a backup may hold a snapshot and an entry.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
@@ -113,6 +115,13 @@ pub async fn post(address: &str, path: &str, body: &Value) -> anyhow::Result<Res
     send(&choose(address).await?, Method::POST, path, Some(body)).await
 }
 
+/// Sends a request whose duration grows with the size of the cluster or of `body`. Without a body, it is a GET.
+pub async fn bulk(address: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
+    let (method, within) =
+        if body.is_some() { (Method::POST, BULK_DEADLINE) } else { (Method::GET, DOWNLOAD_DEADLINE) };
+    send_within(&choose(address).await?, method, path, body, within).await
+}
+
 /// Puts `body` as JSON at `path`.
 pub async fn put(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
     send(&choose(address).await?, Method::PUT, path, Some(body)).await
@@ -190,6 +199,16 @@ fn url(host: &str) -> String {
 
 async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
     let within = if method == Method::GET { DEADLINE } else { CHANGE_DEADLINE };
+    send_within(host, method, path, body, within).await
+}
+
+async fn send_within(
+    host: &str,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+    within: Duration,
+) -> anyhow::Result<Response> {
     let response = request(host, method, path, body, within).await?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let lacks = response.headers().get(INCOMPLETE).map(|lacks| text(lacks.as_bytes()));

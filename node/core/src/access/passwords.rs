@@ -143,7 +143,7 @@ impl Checker {
     }
 }
 
-async fn fits(kept: &Password, password: &[u8]) -> bool {
+pub(crate) async fn fits(kept: &Password, password: &[u8]) -> bool {
     // HMAC pads its key with zero bytes, so a password with some more at its end would fit too.
     if password.is_empty() || password.contains(&0) {
         return false;

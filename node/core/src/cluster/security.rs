@@ -243,7 +243,7 @@ impl Cluster {
         Ok(self.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
     }
 
-    async fn check_peer_ports(&self) -> Result<(), controller::Error> {
+    pub(crate) async fn check_peer_ports(&self) -> Result<(), controller::Error> {
         let mut reports = self.ask_each(requests::Security {}).await;
         // A node that is silent has a secret if this one has, or the two could never have met.
         for node in self.image().nodes.values() {

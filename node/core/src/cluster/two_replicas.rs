@@ -46,7 +46,7 @@ impl Cluster {
 
     /// Asks for three replicas in place of two, if the setting says so and three nodes can take one.
     /// A client that names the nodes itself gets what it names.
-    pub(super) fn make_three_of_two(&self, create: &mut CreateTopics) {
+    pub(crate) fn make_three_of_two(&self, create: &mut CreateTopics) {
         let image = self.image();
         let mut resources = [ConfigResource::Node(self.node_id()), ConfigResource::Cluster].into_iter();
         let set = resources.find_map(|resource| image.configs_of(&resource).ok()?.get(THREE_FOR_TWO));

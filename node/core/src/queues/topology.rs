@@ -30,6 +30,7 @@ use crate::cluster::outcome;
 use crate::cluster::random_topic_id;
 
 pub use arguments::{ArgumentError, ArgumentsOf};
+pub(crate) use draft::await_first_leader;
 pub use draft::{Declaration, Draft};
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{

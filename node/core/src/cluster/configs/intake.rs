@@ -51,7 +51,7 @@ impl Cluster {
 
 impl ConfigIntake {
     /// For a person, who is told of each value that cannot take effect.
-    pub(super) fn strict(self) -> Self {
+    pub(crate) fn strict(self) -> Self {
         Self { is_lenient: false, ..self }
     }
 

@@ -82,6 +82,18 @@ impl ArgumentsOf {
         }
     }
 
+    /// Whether `name` is a known argument. Fails if it only resembles one.
+    pub(crate) fn has_effect(self, name: &str) -> Result<bool, ArgumentError> {
+        let known = self.known();
+        if known.iter().any(|(known, _)| *known == name) {
+            return Ok(true);
+        }
+        match known.into_iter().find(|(known, _)| resembles(name, known)) {
+            Some((meant, _)) => Err(ArgumentError::Misspelled { name: name.to_owned(), meant }),
+            None => Ok(false),
+        }
+    }
+
     /// The values for a declaration. `note` gets what a number with a unit means, and warnings.
     pub fn read(self, typed: Vec<(String, String)>, mut note: impl FnMut(String)) -> Result<Values, ArgumentError> {
         let known = self.known();
@@ -93,10 +105,9 @@ impl ArgumentsOf {
                 Some((_, Kind::Literal)) => literal(text),
                 None if matches!(self, Self::Binding) => literal(text),
                 None => {
-                    if let Some(&(meant, _)) = known.iter().find(|(known, _)| resembles(&name, known)) {
-                        return Err(ArgumentError::Misspelled { name, meant });
+                    if !self.has_effect(&name)? {
+                        note(format!("warning: {name} has no effect in Flotilla"));
                     }
-                    note(format!("warning: {name} has no effect in Flotilla"));
                     literal(text)
                 }
             };

@@ -5,9 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::GroupId;
 use model::controller::quotas::QuotaChange;
 use model::controller::topology::{NewQueue, Queue, TopologyChange, VhostMetadata};
-use model::controller::{self, Image, Terms, TopologyCommand, TopologyError};
+use model::controller::{self, Command, Image, Outcome, Terms, TopologyCommand, TopologyError};
 use model::level::Level;
 use model::named::Named;
 use tokio::time::{Instant, sleep};
@@ -51,6 +52,15 @@ pub struct Draft {
 }
 
 impl Draft {
+    pub(crate) fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Applies any command of the controller to the draft.
+    pub(crate) fn try_command(&mut self, command: Command) -> Outcome {
+        command.on(self.terms.clone()).try_on(&mut self.image)
+    }
+
     /// # Errors
     /// The controller would refuse the change.
     pub fn set_quota(&mut self, change: QuotaChange) -> Result<(), controller::Error> {
@@ -186,11 +196,16 @@ impl Queues {
             other => other.new_queue().map(|new| &new.name),
         };
         if let Some(queue) = name.and_then(|name| self.queue(&command.vhost, name)) {
-            let deadline = Instant::now() + LED_WITHIN;
-            while self.leader(queue.partition_group).node.is_none() && Instant::now() < deadline {
-                sleep(LEADER_CHECK).await;
-            }
+            await_first_leader(self, queue.partition_group).await;
         }
         Ok(())
+    }
+}
+
+/// Waits a limited time for a new partition to elect a leader.
+pub(crate) async fn await_first_leader(queues: &Queues, group: GroupId) {
+    let deadline = Instant::now() + LED_WITHIN;
+    while queues.leader(group).node.is_none() && Instant::now() < deadline {
+        sleep(LEADER_CHECK).await;
     }
 }
