@@ -3,7 +3,7 @@ FROM scratch
 COPY root/ /
 COPY --chown=10001:10001 owned/ /var/lib/
 USER 10001:10001
-ENV PATH=/bin FLOTILLA_ADMIN=127.0.0.1:9640
+ENV PATH=/bin FLOTILLA_ADMIN=127.0.0.1:9640 TMPDIR=/var/lib/flotilla
 VOLUME /var/lib/flotilla
 WORKDIR /var/lib/flotilla
 EXPOSE 9092 5672 9640

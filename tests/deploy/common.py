@@ -2,12 +2,14 @@
 
 import ctypes
 import os
+import socket
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +48,24 @@ def get(url: str, timeout: float = 30) -> str | None:
         return opener.open(url, timeout=timeout).read().decode()
     except OSError:
         return None
+
+
+def forward(listener: socket.socket, target: tuple[str, int]) -> None:
+    """Maps the listener's port to `target`, as a container engine does."""
+
+    def copy(source: socket.socket, sink: socket.socket) -> None:
+        with suppress(OSError):
+            while data := source.recv(65536):
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_WR)
+
+    def serve() -> None:
+        while True:
+            ends = listener.accept()[0], socket.create_connection(target)
+            for direction in (ends, ends[::-1]):
+                threading.Thread(target=copy, args=direction, daemon=True).start()
+
+    threading.Thread(target=serve, daemon=True).start()
 
 
 def isolate() -> None:

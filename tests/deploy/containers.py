@@ -3,16 +3,19 @@
 import itertools
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
 import sys
 import threading
 import time
-from contextlib import suppress
 from pathlib import Path
 
-from common import BINARY, BRIDGE, DEPLOY, GATEWAY, WORK, add_host, entered, get, isolate, load, run, succeeds, until
+import yaml
+
+from common import BINARY, BRIDGE, DEPLOY, GATEWAY, WORK, add_host, entered, forward, get, isolate, load, run, succeeds, until
+from dev_cluster import example, is_open, use_example
 from manifests import ALIAS, NODES, SECRET, SET, Pod, published_ports, rendered
 
 RESOLVER = WORK / "resolv.conf"
@@ -25,7 +28,7 @@ TURNS_S = 15
 class Container:
     """The image as a read-only root, with a volume that outlives its processes."""
 
-    def __init__(self, variables: dict[str, str]) -> None:
+    def __init__(self, variables: dict[str, str], files: dict[str, str] | None = None) -> None:
         self.name = run("buildah", "from", "--pull-never", "localhost/flotilla")
         self.config = json.loads(run("buildah", "inspect", self.name))["Docker"]["config"]
         self.default_command = self.config["Entrypoint"] + self.config["Cmd"]
@@ -33,6 +36,8 @@ class Container:
         [volume] = (f"{root}{path}" for path in self.config["Volumes"])
         Path(volume, "lost+found").mkdir(0o700)
         (root / "etc/resolv.conf").write_text(RESOLVER.read_text())
+        for path, text in (files or {}).items():
+            Path(f"{root}{path}").write_text(text)
         run("mount", "--bind", root, root)
         run("mount", "--bind", volume, volume)
         for folder in ("/proc", "/dev"):
@@ -53,21 +58,9 @@ class Outside:
         self.enter = ["nsenter", f"--net=/run/netns/{self.namespace}"]
 
     def publish(self, port: int, target: tuple[str, int]) -> None:
-        def copy(source: socket.socket, sink: socket.socket) -> None:
-            with suppress(OSError):
-                while data := source.recv(65536):
-                    sink.sendall(data)
-                sink.shutdown(socket.SHUT_WR)
-
-        def serve(listener: socket.socket) -> None:
-            while True:
-                ends = listener.accept()[0], socket.create_connection(target)
-                for direction in (ends, ends[::-1]):
-                    threading.Thread(target=copy, args=direction, daemon=True).start()
-
         with entered(self.namespace):
             listener = socket.create_server(("127.0.0.1", port))
-        threading.Thread(target=serve, args=[listener], daemon=True).start()
+        forward(listener, target)
 
 
 def add_name(name: str, address: str) -> None:
@@ -106,6 +99,31 @@ def alone() -> None:
     until(probe.is_healthy, "the health check passes")
     run("kcat", "-b", BRIDGE, "-P", "-t", "hello", input="hi\n")
     assert run("kcat", "-b", BRIDGE, "-C", "-t", "hello", "-e", "-q") == "hi"
+
+
+def dev() -> None:
+    """Runs the arguments of the manual's `docker run` command and of its Compose service."""
+    build()
+    ports = {"kafka": 9092, "amqp": 5672, "redis": 6379, "nats": 4222}
+
+    def serves(arguments: str, namespace: str, host: str, kafka_port: int) -> None:
+        node = Container({}, {"/flotilla.toml": example("toml")})
+        script = f"cd {node.config['WorkingDir']} && exec flotilla {arguments}"
+        process = subprocess.Popen([*node.enter, "sh", "-c", script], stdin=subprocess.DEVNULL)
+        until(node.is_healthy, "the health check passes", 0.01)
+        with entered(namespace):
+            assert use_example(host, ports | {"kafka": kafka_port}) == [f"{host}:{kafka_port}"]
+        assert is_open("127.0.0.1", 9740) and not is_open(BRIDGE, 9740)
+        process.terminate()
+        assert process.wait(30) == 0
+
+    outside, docker_run = Outside(), example("sh").replace("\\\n", "")
+    for published, port in re.findall(r"-p 127.0.0.1:(\d+):(\d+)", docker_run):
+        outside.publish(int(published), (BRIDGE, int(port)))
+    serves(re.findall("localhost/flotilla (.*)", docker_run)[0], outside.namespace, "127.0.0.1", 19092)
+
+    add_name("flotilla", BRIDGE)
+    serves(yaml.safe_load(example("yaml"))["services"]["flotilla"]["command"], add_host(1), "flotilla", 9092)
 
 
 def serves_host_and_containers(node: Container) -> None:

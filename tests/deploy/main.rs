@@ -22,6 +22,25 @@ fn long(script: &str, case: &str) {
     passes(Command::new("unshare").args(["--mount-proc", "--pid", "--kill-child"]), script, case);
 }
 
+fn dev(case: &str) {
+    passes(Command::new("env").env("FLOTILLA_PORT", free_ports(21).to_string()), "dev_cluster.py", case);
+}
+
+#[test]
+fn dev_opens_its_ports_after_the_file_is_applied() {
+    dev("applied");
+}
+
+#[test]
+fn a_secure_dev_cluster_serves_four_protocols_and_keeps_a_changed_password() {
+    dev("secure");
+}
+
+#[test]
+fn dev_rejects_unsafe_options_and_bad_files() {
+    dev("mistakes");
+}
+
 #[test]
 #[ignore = "test-all: needs dpkg-dev"]
 fn packages_hold_what_they_should() {
@@ -116,6 +135,12 @@ fn cargo_installs_from_git() {
 #[ignore = "test-long: needs root"]
 fn the_image_runs_by_itself() {
     long("containers.py", "alone");
+}
+
+#[test]
+#[ignore = "test-long: needs root"]
+fn the_image_runs_a_dev_cluster_from_a_file() {
+    long("containers.py", "dev");
 }
 
 #[test]

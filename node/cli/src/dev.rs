@@ -8,11 +8,14 @@ mod fleet;
 mod plain;
 mod ports;
 mod ready;
+mod secure;
+mod setup;
 mod view;
 mod window;
 
 use std::fs::{DirBuilder, Permissions};
 use std::io::IsTerminal;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -57,11 +60,11 @@ pub struct Options {
     #[arg(long, default_value_t = AMQP_PORT)]
     pub amqp_port: u16,
     /// Redis port of node 1. If the live view is shown and no port is changed, the default is 6379 or another free
-    /// port. Otherwise, Redis is disabled by default
+    /// port. Otherwise, Redis is disabled by default, or uses 6379 with --apply, --listen or --secure
     #[arg(long)]
     pub redis_port: Option<u16>,
     /// NATS port of node 1. If the live view is shown and no port is changed, the default is 4222 or another free port.
-    /// Otherwise, NATS is disabled by default
+    /// Otherwise, NATS is disabled by default, or uses 4222 with --apply, --listen or --secure
     #[arg(long)]
     pub nats_port: Option<u16>,
     /// HTTP port of node 1, for the admin API and the web console
@@ -77,6 +80,10 @@ pub struct Options {
     /// Apply this setting to every node
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    #[command(flatten)]
+    setup: setup::Setup,
+    #[arg(skip)]
+    credentials: Option<secure::CredentialFiles>,
 }
 
 impl Options {
@@ -102,13 +109,20 @@ pub async fn run(mut options: Options) -> anyhow::Result<ExitCode> {
     if !options.ephemeral {
         options.nodes = nodes_to_start(&options)?;
     }
+    options.setup.check(&options.set)?;
+
+    // A person gets the ports of Redis and NATS unasked, so they must never be why the cluster does not start.
+    let picks_ports = !plain && options.names_no_port() && options.setup.bind_ip() == Ipv4Addr::LOCALHOST;
+    if options.setup.is_requested() && !picks_ports {
+        options.redis_port = options.redis_port.or(Some(REDIS_PORT));
+        options.nats_port = options.nats_port.or(Some(NATS_PORT));
+    }
     if let Err(busy) = ports::check(&options) {
         bail!("{busy}");
     }
     let home = Home::open(&options)?;
+    options.credentials = Box::pin(secure::prepare(&options, home.path())).await?;
 
-    // A person gets the ports of Redis and NATS unasked, so they must never be why the cluster does not start.
-    let picks_ports = !plain && options.names_no_port();
     let nodes = options.nodes();
     let mut candidates = [REDIS_PORT, NATS_PORT].map(|usual| (0..PORT_TRIES).map(move |turn| usual + turn * PORT_STEP));
     loop {

@@ -26,6 +26,7 @@ use super::credentials::Login;
 use super::{context, output};
 
 pub(crate) const ADMIN_USER: &str = "admin";
+pub(crate) const DEV_CONFIG_FILE: &str = "secure.toml";
 const CONTEXTS_FILE: &str = "contexts.toml";
 /// The highest valid `bootstrap_expect`. Further nodes join the cluster after it has formed.
 const INITIAL_NODES_MAX: usize = 5;
@@ -193,7 +194,7 @@ fn config_file(id: usize) -> String {
     format!("node{id}.toml")
 }
 
-fn shell_word(path: &Path) -> String {
+pub(crate) fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-/".contains(letter));
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
@@ -212,13 +213,12 @@ pub(crate) struct DevCredentials {
 /// Creates `directory` with new credentials, unless an earlier run has done so. The directory must not hold other
 /// files. Only a new cluster adopts the credentials: existing data directories keep their users and their CA, if any.
 pub(crate) async fn dev_credentials(directory: &Path) -> anyhow::Result<DevCredentials> {
-    const CONFIG_FILE: &str = "secure.toml";
     let directory = std::path::absolute(directory)?;
-    let config = directory.join(CONFIG_FILE);
+    let config = directory.join(DEV_CONFIG_FILE);
     if !config.exists() {
         let secrets = ClusterSecrets::generate(ADMIN_USER).await?;
         let mut files = secrets.client_files();
-        files.push(NewFile::private(CONFIG_FILE, secrets.settings(true)));
+        files.push(NewFile::private(DEV_CONFIG_FILE, secrets.settings(true)));
 
         // The rename makes all files appear at once, so an interrupted run can be repeated.
         let staging = directory.with_extension(format!("{:08x}", rand::random::<u32>()));

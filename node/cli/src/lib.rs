@@ -70,6 +70,8 @@ enum Command {
     #[command(after_help = "Examples:
   flotilla dev
   flotilla dev --nodes 1 --ephemeral
+  flotilla dev --nodes 1 --apply flotilla.toml
+  flotilla dev --secure
   flotilla dev --kafka-port 19092 --amqp-port 15672")]
     Dev(dev::Options),
     /// Write the configuration and the credentials of a new secure cluster

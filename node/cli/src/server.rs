@@ -1,8 +1,10 @@
 //! `flotilla server`: one node in this process until SIGTERM, SIGINT or the end of its parent.
 //! Owns the real seams and the runtime; everything else is `node::run`.
 
+mod gate;
 mod shutdown;
 
+use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,7 +20,9 @@ use node_core::config::{ArchiveConfig, Config, Extras, Limits, Storage};
 use node_core::seams::files::Files;
 use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
 use node_core::{Doors, Error, Node, telemetry};
+use tokio::signal::unix::{SignalKind, signal};
 
+use self::gate::Gate;
 use self::shutdown::Watchdog;
 use super::{check, credentials, output};
 
@@ -63,6 +67,9 @@ pub struct Options {
     /// Number of nodes that share this machine's cores and memory
     #[arg(long, hide = true)]
     nodes_on_machine: Option<NonZeroU32>,
+    /// Until SIGUSR1, keep the client ports closed and serve HTTP on this loopback port
+    #[arg(long, hide = true)]
+    setup_port: Option<u16>,
 }
 
 #[derive(Debug, Default, Args)]
@@ -152,7 +159,7 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
     let data = node.data.clone();
     let (watchdog, stop) = Watchdog::start(options.parent_pipe)?;
-    let result = runtime.block_on(Box::pin(serve(node, extras, engine, doors, &stop, &watchdog)));
+    let result = runtime.block_on(Box::pin(serve(node, extras, engine, doors, options.setup_port, &stop, &watchdog)));
     runtime.shutdown_background();
     // After these errors the store was never opened here: another process holds its lock.
     let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
@@ -206,18 +213,42 @@ async fn serve(
     extras: Extras,
     engine: RocksAndS3,
     doors: Doors,
+    setup_port: Option<u16>,
     stop: &Stop,
     watchdog: &Watchdog,
 ) -> Result<(), Error> {
     let data = config.data.clone();
-    let seams = Seams { engine: Arc::new(engine), ..Seams::real() };
+    let mut seams = Seams { engine: Arc::new(engine), ..Seams::real() };
+    let mut opening = None;
+    if let Some(port) = setup_port {
+        let requests = signal(SignalKind::user_defined1())
+            .map_err(|error| Error::Internal(format!("cannot install a signal handler: {error}")))?;
+        let gate = Arc::new(Gate::new(&config, SocketAddr::from(([127, 0, 0, 1], port))));
+        seams.net = gate.clone();
+        opening = Some(async move { gate.open_on(requests).await });
+    }
+
     let node = Node::start(config, extras, seams, doors).await?;
     watchdog.observe(node.storage_stats());
     // The node holds the folder's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
         tracing::warn!(%error, "cannot write admin.token, so commands cannot authenticate with this node's token");
     }
-    node.run_until(stop.stopped()).await
+
+    let mut opened = Ok(());
+    let until = async {
+        if let Some(opening) = opening {
+            tokio::select! {
+                result = opening => opened = result,
+                () = stop.stopped() => {}
+            }
+        }
+        if opened.is_ok() {
+            stop.stopped().await;
+        }
+    };
+    Box::pin(node.run_until(until)).await?;
+    opened
 }
 
 /// Lowers the connection limit so that the store keeps enough file descriptors.

@@ -1,7 +1,8 @@
 //! Who this process is to the cluster: the options that say so, and the node token.
 //! Invariants: with a CA or an `https://` address, a password travels only under TLS, also to discovered nodes.
-//! A node's token goes to the address in its file, and nowhere else.
+//! A node's token goes only to that node: to the address in its file, or to one that `dev` gave the node.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,6 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use node_core::config::{Secret, text};
 use node_core::seams::tls::{self, Identity, Pem};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::output::warn;
@@ -26,6 +28,8 @@ const PASSWORD: &str = "FLOTILLA_PASSWORD";
 const SYSTEM_CAS: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
 static IN_USE: OnceLock<InUse> = OnceLock::new();
+/// The data directories of the nodes that this process has started, by admin address.
+static OWN_NODES: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default)]
 struct InUse {
@@ -195,13 +199,27 @@ pub fn admin_list(list: &str) -> &str {
 /// How to connect to the admin port at `address`. A node's own token needs no TLS there, and so ends every lock-out.
 pub fn for_admin(address: &str) -> Credentials {
     let InUse { credentials, token, .. } = in_use();
-    if token.as_ref().is_some_and(|token| token.is_of(address)) { Credentials::default() } else { credentials.clone() }
+    let is_own = OWN_NODES.lock().contains_key(address);
+    if is_own || token.as_ref().is_some_and(|token| token.is_of(address)) {
+        Credentials::default()
+    } else {
+        credentials.clone()
+    }
+}
+
+/// Makes requests to `admin` use the token of a node that this process has started. The token changes with each start.
+pub fn use_node_token(admin: &str, data: &Path) {
+    let address = admin.split_once("://").map_or(admin, |(_scheme, address)| address);
+    OWN_NODES.lock().insert(address.to_owned(), data.to_owned());
 }
 
 /// The header Authorization for the admin port at `address`. Without a login, a node of this machine gets its token.
 pub fn authorization(address: &str) -> Option<String> {
     let InUse { credentials, token, command, .. } = in_use();
     let bearer = |token: &Token| format!("Bearer {}", token.secret);
+    if let Some(data) = OWN_NODES.lock().get(address) {
+        return Token::read(&data.join(TOKEN_FILE)).ok().as_ref().map(bearer);
+    }
     match (token, &credentials.user) {
         (Some(token), _) if token.address.is_none() || token.is_of(address) => Some(bearer(token)),
         (_, Some((name, password))) => {

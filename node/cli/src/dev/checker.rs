@@ -13,6 +13,7 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use crate::client::{Client, Error, Position, Producer};
+use crate::client_of;
 
 const TOPIC: &str = "__flotilla_load";
 const PARTITIONS: i32 = 6;
@@ -46,7 +47,7 @@ impl Checker {
     /// Starts writing and reading.
     pub fn start(bootstrap: &str) -> Self {
         let tally = Arc::new(Mutex::new(Tally::default()));
-        let client = Client::new(bootstrap);
+        let client = client_of(bootstrap);
         let mut tasks = JoinSet::new();
         let work = run(client.clone(), bootstrap.to_owned(), tally.clone());
         let shown = tally.clone();
@@ -91,7 +92,7 @@ fn with<T>(tally: &Mutex<Tally>, f: impl FnOnce(&mut Tally) -> T) -> T {
 
 /// Readers use their own connections: a waiting fetch would delay the produce responses behind it.
 async fn run(client: Client, bootstrap: String, tally: Arc<Mutex<Tally>>) -> Result<(), Error> {
-    let reading = Client::new(&bootstrap);
+    let reading = client_of(&bootstrap);
     match client.create_topic(TOPIC, PARTITIONS, -1, &[]).await {
         Ok(()) => {}
         Err(Error::Code { code: wire::kafka::ErrorCode::TopicAlreadyExists, .. }) => {}

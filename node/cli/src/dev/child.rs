@@ -6,11 +6,13 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 
 use anyhow::Context;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child as Process, Command};
 use tokio::sync::mpsc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
+    OpenPorts,
     Kill,
     Stop,
 }
@@ -54,6 +56,11 @@ impl Child {
         Ok(Self { pid, orders })
     }
 
+    /// Tells a child that was started with `--setup-port` to open its client ports.
+    pub fn open_ports(&self) {
+        self.orders.send(Order::OpenPorts).ok();
+    }
+
     /// SIGKILL.
     pub fn kill(&self) {
         self.orders.send(Order::Kill).ok();
@@ -82,6 +89,11 @@ async fn attend(
         tokio::select! {
             status = process.wait() => break status,
             order = inbox.recv(), if open => match order {
+                Some(Order::OpenPorts) => {
+                    if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
+                        kill_process(pid, Signal::USR1).ok();
+                    }
+                }
                 Some(Order::Kill) => drop(process.start_kill()),
                 Some(Order::Stop) => pipe = None,
                 None => (open, pipe) = (false, None),

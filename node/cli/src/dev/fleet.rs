@@ -1,6 +1,7 @@
 //! The cluster as a state machine: nodes that are up, down, starting or stopping, and the events that report changes.
 //! Owns the children. Invariant: each state change yields exactly one event; a child that dies by itself stays down.
 
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,8 +11,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::child::{Child, Exit};
-use super::{Options, ready};
+use super::secure::CredentialFiles;
+use super::{Options, ports, ready};
 use crate::client::Client;
+use crate::credentials;
 use crate::server::FOLDER_REFUSED;
 
 /// How long a node may take to stop before it is killed.
@@ -43,8 +46,12 @@ pub struct Member {
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum Event {
-    /// All nodes serve and a record went through.
-    Ready { nodes: Vec<Member> },
+    /// All nodes serve, and the probe or the setup has succeeded.
+    Ready {
+        nodes: Vec<Member>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        credentials: Option<CredentialFiles>,
+    },
     /// Killed as asked.
     Killed { id: u32 },
     /// Started again as asked, and ready.
@@ -99,6 +106,8 @@ pub enum State {
 struct Node {
     member: Member,
     arguments: Vec<String>,
+    /// The private HTTP port of a node whose client ports are still closed.
+    setup_port: Option<u16>,
     log: PathBuf,
     state: State,
     child: Option<Child>,
@@ -126,7 +135,17 @@ impl Fleet {
     pub fn new(options: &Options, home: &Path) -> anyhow::Result<Self> {
         let (exits, exited) = mpsc::unbounded_channel();
         let (readies, readied) = mpsc::unbounded_channel();
-        let nodes = (1..=options.nodes()).map(|id| describe(options, home, id)).collect();
+        let mut nodes: Vec<Node> = (1..=options.nodes()).map(|id| describe(options, home, id)).collect();
+        if options.setup.is_requested() {
+            let setup_ports = ports::unused(nodes.len())?;
+            for (node, port) in nodes.iter_mut().zip(setup_ports) {
+                node.setup_port = Some(port);
+                let data = home.join(format!("node-{}", node.member.id));
+                credentials::use_node_token(&loopback(port), &data);
+                credentials::use_node_token(&node.member.admin, &data);
+            }
+        }
+
         let started = Instant::now();
         let options = options.clone();
         let home = home.to_owned();
@@ -139,6 +158,10 @@ impl Fleet {
 
     pub fn members(&self) -> Vec<Member> {
         self.nodes.iter().map(|node| node.member.clone()).collect()
+    }
+
+    pub fn credentials(&self) -> Option<&CredentialFiles> {
+        self.options.credentials.as_ref()
     }
 
     /// Node id and state, in order.
@@ -160,13 +183,12 @@ impl Fleet {
         self.started
     }
 
-    /// Waits until all nodes serve and the probe went through; a child that dies before is an error with the end of its
-    /// log.
+    /// Waits until all nodes serve and the probe or the setup has succeeded. If a child exits first, the error contains
+    /// the end of its log.
     pub async fn ready(&mut self) -> anyhow::Result<Event> {
         let client = Client::new(&self.bootstrap());
-        let admins: Vec<String> = self.nodes.iter().map(|node| node.member.admin.clone()).collect();
         tokio::select! {
-            result = ready::cluster(&client, &admins) => result?,
+            result = Box::pin(make_ready(&self.nodes, &self.options, &client)) => result?,
             Some(exit) = self.exited.recv() => {
                 let log = self.node(exit.id).map(|node| node.log.clone()).unwrap_or_default();
                 // Record the exit, or stopping the fleet would wait for this child.
@@ -176,9 +198,12 @@ impl Fleet {
                 anyhow::bail!("node {} exited before the cluster was ready; last lines of {}:\n{}{hint}", exit.id, log.display(), tail(&log));
             }
         }
-        self.nodes.iter_mut().for_each(|node| node.state = State::Up);
+        for node in &mut self.nodes {
+            node.state = State::Up;
+            node.setup_port = None;
+        }
         tracing::info!(elapsed_ms = self.started.elapsed().as_millis() as u64, "the cluster is ready");
-        Ok(Event::Ready { nodes: self.members() })
+        Ok(Event::Ready { nodes: self.members(), credentials: self.credentials().cloned() })
     }
 
     /// Starts one more node, which joins the cluster, and waits until it serves.
@@ -270,7 +295,9 @@ impl Fleet {
     fn spawn(&mut self, index: usize) -> anyhow::Result<()> {
         let node = &mut self.nodes[index];
         let id = node.member.id;
-        let child = Child::spawn(id, &node.arguments, &node.log, self.exits.clone())?;
+        let mut arguments = node.arguments.clone();
+        arguments.extend(node.setup_port.map(|port| format!("--setup-port={port}")));
+        let child = Child::spawn(id, &arguments, &node.log, self.exits.clone())?;
         node.member.pid = child.pid;
         node.state = State::Starting;
         let pid = child.pid;
@@ -319,6 +346,26 @@ impl Fleet {
     }
 }
 
+async fn make_ready(nodes: &[Node], options: &Options, client: &Client) -> anyhow::Result<()> {
+    let admins: Vec<String> = nodes.iter().map(|node| node.member.admin.clone()).collect();
+    if !options.setup.is_requested() {
+        return Box::pin(ready::cluster(client, &admins)).await;
+    }
+
+    let private: Vec<String> = nodes.iter().filter_map(|node| node.setup_port).map(loopback).collect();
+    Box::pin(ready::set_up(&private, options.setup.apply.as_deref())).await?;
+    // Health checks usually ask node 1, so its ports open last.
+    for node in nodes.iter().rev() {
+        node.child.iter().for_each(Child::open_ports);
+        ready::opened(&node.member.admin).await?;
+    }
+    Ok(())
+}
+
+fn loopback(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
 async fn await_deadline(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -327,14 +374,9 @@ async fn await_deadline(deadline: Option<Instant>) {
 }
 
 fn describe(options: &Options, home: &Path, number: u16) -> Node {
-    let address = |first: u16, number: u16| format!("127.0.0.1:{}", first + number - 1);
-    let kafka = address(options.kafka_port, number);
-    let admin = address(options.admin_port, number);
-    let peer = address(options.peer_port, number);
-    let amqp = address(options.amqp_port, number);
-    let redis = options.redis_port.map(|first| address(first, number));
-    let nats = options.nats_port.map(|first| address(first, number));
-    let seeds: Vec<String> = (1..=options.nodes()).map(|other| address(options.peer_port, other)).collect();
+    let setup = &options.setup;
+    let peer = loopback(options.peer_port + (number - 1));
+    let seeds: Vec<String> = (0..options.nodes()).map(|index| loopback(options.peer_port + index)).collect();
     let joins = number > options.nodes();
     let seeds = if options.nodes() == 1 && !joins { String::new() } else { seeds.join(",") };
     // With seeds, 1 makes the node join a cluster and never start one.
@@ -343,21 +385,40 @@ fn describe(options: &Options, home: &Path, number: u16) -> Node {
     let flags = [
         ("--node-id", number.to_string()),
         ("--data", data.display().to_string()),
-        ("--kafka", kafka.clone()),
-        ("--admin", admin.clone()),
         ("--peer", peer.clone()),
-        ("--amqp", amqp.clone()),
         ("--seeds", seeds),
         ("--bootstrap-expect", expected.to_string()),
         ("--nodes-on-machine", options.nodes().max(number).to_string()),
     ];
     let mut arguments = vec!["server".to_owned(), "--parent-pipe".to_owned()];
     arguments.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
-    arguments.extend(redis.iter().flat_map(|address| ["--redis".to_owned(), address.clone()]));
-    arguments.extend(nats.iter().flat_map(|address| ["--nats".to_owned(), address.clone()]));
-    arguments.extend(options.set.iter().flat_map(|setting| ["--set".to_owned(), setting_of(number, setting)]));
-    let member = Member { id: number.into(), pid: 0, kafka, admin: format!("http://{admin}"), peer, amqp, redis, nats };
-    Node { member, arguments, log: home.join(format!("node-{number}.log")), state: State::Down, child: None }
+    if let Some(files) = &options.credentials {
+        arguments.extend(["--config".to_owned(), files.config.display().to_string()]);
+    }
+
+    let scheme = if setup.secure { "https" } else { "http" };
+    let mut settings = setup.insecure_settings();
+    let mut listen = |name: &str, first: u16| {
+        let port = first + (number - 1);
+        arguments.extend([format!("--{name}"), SocketAddr::new(setup.bind_ip(), port).to_string()]);
+        settings.extend(setup.advertised(name, first, number).map(|address| format!("advertise.{name}={address}")));
+        SocketAddr::new(setup.local_ip(), port).to_string()
+    };
+    let member = Member {
+        id: number.into(),
+        pid: 0,
+        kafka: listen("kafka", options.kafka_port),
+        admin: format!("{scheme}://{}", listen("admin", options.admin_port)),
+        peer,
+        amqp: listen("amqp", options.amqp_port),
+        redis: options.redis_port.map(|first| listen("redis", first)),
+        nats: options.nats_port.map(|first| listen("nats", first)),
+    };
+
+    settings.extend(options.set.iter().map(|setting| setting_of(number, setting)));
+    arguments.extend(settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]));
+    let log = home.join(format!("node-{number}.log"));
+    Node { member, arguments, setup_port: None, log, state: State::Down, child: None }
 }
 
 /// The extra Kafka listeners are set with the ports of node 1, and the other nodes use the following ports.

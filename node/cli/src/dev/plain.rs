@@ -87,7 +87,7 @@ mod tests {
         };
         let json = |event: &Event| serde_json::to_string(event).expect("serializes");
         assert_eq!(
-            json(&Event::Ready { nodes: vec![member] }),
+            json(&Event::Ready { nodes: vec![member], credentials: None }),
             r#"{"event":"ready","nodes":[{"id":1,"pid":7,"kafka":"127.0.0.1:9092","admin":"http://127.0.0.1:9640","peer":"127.0.0.1:9740","amqp":"127.0.0.1:5672"}]}"#
         );
         assert_eq!(json(&Event::Killed { id: 2 }), r#"{"event":"killed","id":2}"#);

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+
+use tokio::net::TcpSocket;
 
 use super::Options;
 
@@ -16,10 +18,18 @@ pub fn check(options: &Options) -> Result<(), String> {
         ("--admin-port", options.admin_port),
         ("--peer-port", options.peer_port),
     ];
+    if let Some(first) = options.setup.mapped_port().filter(|first| first.checked_add(options.nodes() - 1).is_none()) {
+        return Err(format!(
+            "port {first} of --advertise is too high: {} nodes need consecutive ports",
+            options.nodes()
+        ));
+    }
+
     let mut text = String::new();
     let mut taken = BTreeMap::new();
     let optional = [("--redis-port", options.redis_port), ("--nats-port", options.nats_port)];
     for (flag, first) in uses.into_iter().chain(optional.into_iter().filter_map(|(flag, first)| Some((flag, first?)))) {
+        let ip = if flag == "--peer-port" { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { options.setup.bind_ip() };
         for index in 0..options.nodes() {
             let Some(port) = first.checked_add(index) else {
                 return Err(format!("{flag} {first} is too high: {} nodes need consecutive ports", options.nodes()));
@@ -28,8 +38,11 @@ pub fn check(options: &Options) -> Result<(), String> {
             if let Some(other) = taken.insert(port, flag) {
                 let _ = write!(text, "\n  port {port} of node {node} ({flag}) is also used by {other}");
             }
-            match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-                Ok(_) => {}
+            match bind(ip, port) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+                    return Err(format!("cannot listen on {ip}, which is not an address of this machine"));
+                }
                 Err(error) if error.kind() == ErrorKind::AddrInUse => {
                     let owner = owner(port)
                         .map_or_else(|| "another process".to_owned(), |(pid, name)| format!("{name} (pid {pid})"));
@@ -49,7 +62,20 @@ pub fn check(options: &Options) -> Result<(), String> {
 }
 
 pub fn are_free(first: u16, count: u16) -> bool {
-    (first..first + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
+    (first..first + count).all(|port| bind(IpAddr::V4(Ipv4Addr::LOCALHOST), port).is_ok())
+}
+
+/// Distinct loopback ports that the system considers free.
+pub fn unused(count: usize) -> io::Result<Vec<u16>> {
+    let sockets = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<io::Result<Vec<_>>>()?;
+    sockets.iter().map(|socket| socket.local_addr().map(|address| address.port())).collect()
+}
+
+/// Tests a port without listening on it, because a port probe would take a listener for the cluster.
+fn bind(ip: IpAddr, port: u16) -> io::Result<()> {
+    let socket = if ip.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::new(ip, port))
 }
 
 /// The id and name of the local process that listens on a TCP port.

@@ -1,23 +1,29 @@
 //! When a cluster may be called ready: every member runs and serves, and a record written by a client was read back.
-//! The probe's topic is removed afterwards, so that users do not see it.
+//! The probe's topic is removed afterwards, so that users do not see it. A cluster that is set up behind closed
+//! ports gets no probe: it is ready when every node has the setup's changes, and every partition has a leader.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use node_admin::SecurityReport;
 use node_admin::views::Cluster;
+use node_core::cluster::{Setting, SettingChanged};
 use node_core::config::units::SeekTo;
 use node_core::seams::{Clock, SystemClock};
-use tokio::time::{Instant, sleep};
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::BatchBuilder;
 
+use crate::apply::apply_file;
 use crate::client::{Backoff, Client, Error, Position, Producer};
-use crate::{get, output};
+use crate::{get, output, post};
 
 const POLL: Duration = Duration::from_millis(15);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const REBALANCE_DELAY: &str = "group.initial.rebalance.delay.ms";
 /// Kafka's rule makes names that start with two underscores look internal.
 pub const PROBE_TOPIC: &str = "__flotilla_probe";
 
@@ -28,18 +34,23 @@ pub async fn node(admin: &str) {
     }
 }
 
-/// Waits until all nodes serve, then sends the probe.
-pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
-    let started = Instant::now();
+async fn all_nodes(admins: &[String]) -> anyhow::Result<()> {
     let all = futures::future::join_all(admins.iter().map(|admin| node(admin)));
     let are_ready = tokio::select! {
-        waited = tokio::time::timeout(READY_TIMEOUT, all) => waited.is_ok(),
+        waited = timeout(READY_TIMEOUT, all) => waited.is_ok(),
         () = secret_is_missed(admins) => bail!("this cluster requires authentication: add --set cluster.secret=..."),
     };
     check_members(admins).await?;
     if !are_ready {
         bail!("not every node was ready within {} s{}", READY_TIMEOUT.as_secs(), reasons(admins).await);
     }
+    Ok(())
+}
+
+/// Waits until all nodes serve, then sends the probe.
+pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
+    let started = Instant::now();
+    all_nodes(admins).await?;
     if is_closed(&admins.join(",")).await {
         output::note("this cluster requires TLS or authentication: its nodes are ready, and no probe or load is sent");
         return Ok(());
@@ -50,6 +61,39 @@ pub async fn cluster(client: &Client, admins: &[String]) -> anyhow::Result<()> {
     let probe_ms = started.elapsed().as_millis() as u64 - nodes_ms;
     tracing::info!(nodes_ms, probe_ms, "the nodes are ready and the produce-consume probe succeeded");
     Ok(())
+}
+
+/// Waits until all nodes serve at their private addresses, applies `file`, and removes the initial rebalance delay.
+pub async fn set_up(admins: &[String], file: Option<&Path>) -> anyhow::Result<()> {
+    all_nodes(admins).await?;
+    let first = admins.first().context("the cluster has no nodes")?;
+    if let Some(file) = file {
+        Box::pin(apply_file(first, file)).await?;
+    }
+
+    // A delay that the file or the user has set keeps its value.
+    let settings: Vec<Setting> = get(first, "/v1/configs").await?.json()?;
+    let chosen = settings.into_iter().find(|setting| setting.key == REBALANCE_DELAY && setting.set);
+    let delay = chosen.and_then(|setting| setting.value).unwrap_or_else(|| "0".to_owned());
+    let change = json!({ "set": { REBALANCE_DELAY: delay } });
+    for admin in admins {
+        // A node responds once its own metadata contains this change, and therefore all earlier changes.
+        post(admin, "/v1/configs", &change).await?.json::<Vec<SettingChanged>>()?;
+        timeout(READY_TIMEOUT, leaders(admin)).await.context("not every partition has a leader")??;
+    }
+    Ok(())
+}
+
+async fn leaders(admin: &str) -> anyhow::Result<()> {
+    while get(admin, "/v1/cluster").await?.json::<Cluster>()?.leaderless > 0 {
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// Waits for a node that was told to open its ports.
+pub async fn opened(admin: &str) -> anyhow::Result<()> {
+    timeout(READY_TIMEOUT, node(admin)).await.with_context(|| format!("the node at {admin} is not ready"))
 }
 
 async fn secret_is_missed(admins: &[String]) {

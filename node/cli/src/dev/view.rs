@@ -10,9 +10,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use super::checker::Checker;
-use super::fleet::{Event, Fleet, Order, State};
+use super::fleet::{Event, Fleet, Member, Order, State};
+use super::secure::CredentialFiles;
 use super::window::Window;
 use super::{Home, Options};
+use crate::init::shell_word;
 use crate::output::bytes;
 use crate::{get, terminal};
 
@@ -246,16 +248,7 @@ impl Screen {
         let nodes = terminal::table(head, &rows, &["PID", "DISK", "ADMIN", "AMQP", "ROLE"]);
         let mut text = format!("{}\n\n{nodes}\n", self.headline);
         match fleet.members().iter().find(|member| running.contains(&member.id)) {
-            Some(member) if has_majority => {
-                text += &format!("try:  echo hi | flotilla topic produce hello -b {}\n", member.kafka);
-                text += &format!("      kcat -b {} -L  ·  {}\n", member.kafka, member.admin);
-                if let Some((_, port)) = member.redis.as_ref().and_then(|address| address.rsplit_once(':')) {
-                    text += &format!("      redis-cli -p {port} XADD visits '*' page home\n");
-                }
-                if let Some(address) = &member.nats {
-                    text += &format!("      nats -s {address} pub greetings hi\n");
-                }
-            }
+            Some(member) if has_majority => text += &suggestions(member, fleet.credentials()),
             _ if self.quitting => {}
             _ => {
                 text += &format!(
@@ -271,6 +264,27 @@ impl Screen {
         }
         text + "\n"
     }
+}
+
+/// Commands with which to try the cluster.
+fn suggestions(member: &Member, credentials: Option<&CredentialFiles>) -> String {
+    if let Some(files) = credentials {
+        let mut text = format!("try:  export FLOTILLA_CONTEXTS={}\n", shell_word(&files.contexts));
+        text += "      flotilla user add shop --app shop. --out shop\n";
+        text += &format!("      {} as {}, password in {}\n", member.admin, files.user, files.password_file.display());
+        return text;
+    }
+
+    let mut text = format!("try:  echo hi | flotilla topic produce hello -b {}\n", member.kafka);
+    text += &format!("      kcat -b {} -L  ·  {}\n", member.kafka, member.admin);
+    if let Some((host, port)) = member.redis.as_ref().and_then(|address| address.rsplit_once(':')) {
+        let host = if host == "127.0.0.1" { String::new() } else { format!("-h {} ", host.trim_matches(['[', ']'])) };
+        text += &format!("      redis-cli {host}-p {port} XADD visits '*' page home\n");
+    }
+    if let Some(address) = &member.nats {
+        text += &format!("      nats -s {address} pub greetings hi\n");
+    }
+    text
 }
 
 /// Total size of the files in a folder and in its direct subfolders.
