@@ -12,6 +12,7 @@ from functools import partial
 import archives
 import backups
 import idle
+import manifests
 import queues
 import shares
 import streams
@@ -47,6 +48,7 @@ CASES = {
     "bindings-headers": Case(partial(queues.bindings, "headers"), 20_000),
     "bindings-hash": Case(partial(queues.bindings, "x-consistent-hash"), 20_000),
     "definitions": Case(partial(queues.definitions, 1_000), 50_000),
+    "apply": Case(manifests.apply, 1_000, start=partial(started, settings=(f"admin.token={manifests.TOKEN}",))),
     "declare": Case(queues.declare, 5_000),
     "unacknowledged": Case(queues.unacknowledged, 100_000),
     "stream-groups": Case(streams.groups, 1_000, doors=("redis",)),
@@ -125,6 +127,7 @@ def main() -> int:
     print(f"of memory or a point, above {backups.MEMORY_GROWTH_MAX}; of a look-up or a watched put, above {subjects.LOOK_UP_GROWTH_MAX}.")
     print(f"In the idle cases, 1x is one idle consumer. They and account-info fail above {idle.GROWTH_MAX}.")
     print(f"share-workers compares five workers with three, and fails above {shares.TIME_MAX}.")
+    print(f"apply compares the elapsed milliseconds for one entry, and fails above {manifests.GROWTH_MAX}.")
     print(ROW.format("case", "operation", "size 10x", "at 1x", "at 10x", "growth", "wall 10x", ""), flush=True)
     failed = [name for name in chosen if not passes(name, options)]
     print(f"Failed: {', '.join(failed)}." if failed else "Nothing grows faster than its size.")

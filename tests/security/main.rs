@@ -13,6 +13,7 @@ mod inboxes;
 mod init;
 mod kafka;
 mod kinds;
+mod manifest;
 mod mistakes;
 mod nats;
 mod redis;
