@@ -68,6 +68,9 @@ pub struct FirstLevel {
     /// Closes the cluster in the same step, so that it is never open.
     #[serde(default, skip_serializing_if = "is_default")]
     pub security: Vec<SecurityChange>,
+    /// Enables RabbitMQ streams. Set only if `level` is 6 or higher, because older builds cannot decode the field.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub streams: bool,
 }
 
 impl UpdateFeatures {
@@ -120,14 +123,16 @@ impl Image {
     }
 
     /// Raises a new cluster to its first level, and remembers that it was not upgraded. Tells whether it did so.
-    pub(super) fn begin(&mut self, FirstLevel { level, security }: FirstLevel) -> bool {
+    pub(super) fn begin(&mut self, FirstLevel { level, security, streams }: FirstLevel) -> bool {
         if self.settings.has(Level::V4) || level < Level::V4.number() {
             return false;
         }
 
         let settings = Arc::make_mut(&mut self.settings);
         settings.features.insert(STORAGE_VERSION.name.to_owned(), level);
-        Arc::make_mut(&mut settings.sections).founded_at = Some(level);
+        let sections = Arc::make_mut(&mut settings.sections);
+        sections.founded_at = Some(level);
+        sections.streams_enabled |= streams;
         self.secure(security);
         true
     }

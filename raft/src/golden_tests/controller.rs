@@ -132,13 +132,20 @@ fn commands() {
             UpdateFeatures: Command::UpdateFeatures(UpdateFeatures { updates: vec![update], validate_only: true });
             Upgrade: Command::Upgrade(UpdateFeatures { updates: vec![upgrade], validate_only: false });
             Topology: Command::Topology(topology());
-            Begin: Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })),
-                Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes() }));
+            Begin: Command::Begin(Named(FirstLevel { level: 4, security: Vec::new(), streams: false })),
+                Command::Begin(Named(FirstLevel { level: 4, security: super::security::changes(), streams: false }));
             Secure: Command::Secure(Named(super::security::changes()));
             SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
             SetArchive: Command::SetArchive(Named(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 }));
             SetQuotas: Command::SetQuotas(Named(quota_changes()));
         });
+    });
+}
+
+#[test]
+fn begin_with_streams() {
+    check("6/controller-begin", |golden| {
+        pin(golden, "Begin", &Command::Begin(Named(FirstLevel { level: 6, security: Vec::new(), streams: true })));
     });
 }
 

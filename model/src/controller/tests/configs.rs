@@ -197,8 +197,18 @@ fn the_backoff_of_a_share_group_needs_level_6() {
 
 fn begun(mut machine: ControllerMachine) -> ControllerMachine {
     let at = At { index: 1, term: 1, leader_ts: 0 };
-    machine.apply(at, Command::Begin(Named(FirstLevel { level: 4, security: Vec::new() })), &mut Out::default());
+    let first = FirstLevel { level: 4, security: Vec::new(), streams: false };
+    machine.apply(at, Command::Begin(Named(first)), &mut Out::default());
     machine
+}
+
+#[test]
+fn only_the_first_begin_enables_streams() {
+    for (mut machine, is_first) in [(cluster(1), true), (begun(cluster(1)), false)] {
+        let first = FirstLevel { level: 6, security: Vec::new(), streams: true };
+        machine.apply(At { index: 2, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
+        assert_eq!(machine.image().streams_enabled(), is_first);
+    }
 }
 
 #[test]

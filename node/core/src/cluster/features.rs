@@ -76,7 +76,9 @@ impl Cluster {
     pub async fn begin_storage(self, level: i16) {
         while self.image().feature(STORAGE_VERSION) < level {
             let begun = if level >= Level::V4.number() {
-                let first = FirstLevel { level, security: self.first_security(level) };
+                // Other clusters keep the released default, in which the type `stream` creates an ordinary queue.
+                let streams = level >= Level::V6.number() && !self.access().settings().initial_credentials.is_empty();
+                let first = FirstLevel { level, security: self.first_security(level), streams };
                 self.control(Permit::node(Command::Begin(Named(first)))).await.map(drop).map_err(NotSet::from)
             } else {
                 let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), level)]);

@@ -55,7 +55,7 @@ fn change(log: &mut Log<'_>, vhost: &str, change: TopologyChange) -> Result<(), 
 
 fn bootstrap(log: &mut Log<'_>, level: i16) {
     apply(log, Command::Found { cluster_id: "flotilla-test".to_owned(), founders: 3 });
-    apply(log, Command::Begin(Named(FirstLevel { level, security: Vec::new() })));
+    apply(log, Command::Begin(Named(FirstLevel { level, security: Vec::new(), streams: false })));
     for id in 1..=3_u32 {
         apply(log, Command::RegisterNode(Registration { id: NodeId(id), store: StoreId(id.into()), ..registration() }));
     }
