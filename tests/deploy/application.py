@@ -1,8 +1,9 @@
-"""An application of all four protocols, which knows only the files that `flotilla user add --app --out` has written."""
+"""An application of all four protocols, which knows only the files from `flotilla user add --app --out`."""
 
 import asyncio
 import shlex
 import ssl
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -11,11 +12,14 @@ import pika
 import redis
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from nats.js import JetStreamContext
 
 TIMEOUT = 60
 
 
-def denied(kind, words, action, *arguments):
+def denied(kind: type[Exception], words: str, action: Callable[..., object], *arguments: object) -> None:
     try:
         action(*arguments)
     except kind as error:
@@ -27,7 +31,7 @@ def denied(kind, words, action, *arguments):
 class Application:
     """Every application uses the same names in its virtual host, and writes its own name as the data."""
 
-    def __init__(self, directory: Path):
+    def __init__(self, directory: Path) -> None:
         self.name = directory.name
         self.data = self.name.encode()
         self.env = dict(word.split("=", 1) for word in shlex.split((directory / "app.env").read_text(), comments=True))
@@ -35,17 +39,18 @@ class Application:
         self.admin = AdminClient(self.kafka)
         self.redis = redis.from_url(self.env["REDIS_URL"], ssl_ca_certs=self.env["REDIS_CA"], socket_timeout=TIMEOUT)
 
-    def amqp(self, vhost=None):
+    def amqp(self, vhost: str | None = None) -> pika.BlockingConnection:
         parameters = pika.URLParameters(self.env["AMQP_URL"])
-        parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=self.env["AMQP_CA"]), parameters.host)
+        tls = ssl.create_default_context(cafile=self.env["AMQP_CA"])
+        parameters.ssl_options = pika.SSLOptions(tls, parameters.host)
         parameters.virtual_host = vhost or parameters.virtual_host
         return pika.BlockingConnection(parameters)
 
-    def nats(self, work, user=None):
-        async def ignore(_error):
+    def nats(self, work: Callable[..., Awaitable[None]] | None, user: str | None = None) -> None:
+        async def ignore(_error: Exception) -> None:
             pass
 
-        async def session():
+        async def session() -> None:
             client = await nats.connect(
                 self.env["NATS_URL"].split(","), user=user or self.env["NATS_USER"], password=self.env["NATS_PASSWORD"],
                 tls=ssl.create_default_context(cafile=self.env["NATS_CA"]), allow_reconnect=False,
@@ -55,7 +60,7 @@ class Application:
 
         asyncio.run(session())
 
-    def produce(self, topic):
+    def produce(self, topic: str) -> None:
         errors = []
         producer = Producer(self.kafka)
         producer.produce(topic, self.data, on_delivery=lambda error, _: errors.append(error))
@@ -63,12 +68,12 @@ class Application:
         if errors[0]:
             raise KafkaException(errors[0])
 
-    def consumer(self):
+    def consumer(self) -> Consumer:
         settings = {"group.protocol": "consumer", "auto.offset.reset": "earliest", "enable.auto.commit": False,
                     "enable.partition.eof": True, "fetch.wait.max.ms": 10}
         return Consumer(self.kafka | settings | {"group.id": f"{self.name}.readers"})
 
-    def records(self, topic):
+    def records(self, topic: str) -> list[bytes]:
         consumer, values = self.consumer(), []
         consumer.assign([TopicPartition(topic, 0, 0)])
         while not (message := consumer.poll(TIMEOUT)).error():
@@ -78,7 +83,7 @@ class Application:
             raise KafkaException(message.error())
         return values
 
-    def subscribe(self, topic):
+    def subscribe(self, topic: str) -> bytes:
         with closing(self.consumer()) as consumer:
             consumer.subscribe([topic])
             while error := (message := consumer.poll(TIMEOUT)).error():
@@ -87,7 +92,7 @@ class Application:
             consumer.commit(message, asynchronous=False)
             return message.value()
 
-    def use_kafka(self):
+    def use_kafka(self) -> None:
         topic = f"{self.name}.orders"
         for created in self.admin.create_topics([NewTopic(topic, 1), NewTopic(f"dlq.{topic}", 1)]).values():
             created.result(TIMEOUT)
@@ -98,9 +103,9 @@ class Application:
         producer.commit_transaction(TIMEOUT)
         assert self.subscribe(topic) == self.data
 
-    def use_amqp(self):
-        def receive(queue):
-            method, properties, body = next(channel.consume(queue, inactivity_timeout=TIMEOUT))
+    def use_amqp(self) -> None:
+        def receive(queue: str, arguments: dict[str, str] | None = None) -> pika.BasicProperties:
+            method, properties, body = next(channel.consume(queue, arguments=arguments, inactivity_timeout=TIMEOUT))
             assert body == self.data, (queue, body)
             channel.basic_ack(method.delivery_tag)
             channel.cancel()
@@ -120,7 +125,13 @@ class Application:
             channel.queue_bind("jobs", "events", "order.#")
             channel.basic_publish("events", "order.paid", self.data, mandatory=True)
 
-    def use_redis(self):
+            # An ordinary queue would not deliver an acknowledged message again.
+            channel.queue_declare("history", durable=True, arguments={"x-queue-type": "stream"})
+            channel.basic_publish("", "history", self.data, mandatory=True)
+            for _ in range(2):
+                assert receive("history", {"x-stream-offset": "first"}).headers["x-stream-offset"] == 0
+
+    def use_redis(self) -> None:
         key, group = f"{self.name}.visits:eu", f"{self.name}.statistics"
         self.redis.xgroup_create(key, group, "0", mkstream=True)
         entry = self.redis.xadd(key, {"by": self.data}, maxlen=100)
@@ -133,11 +144,11 @@ class Application:
             self.redis.publish(f"{self.name}.news", self.data)
             assert subscriber.get_message(timeout=TIMEOUT)["data"] == self.data
 
-    def use_nats(self):
-        async def echo(request):
+    def use_nats(self) -> None:
+        async def echo(request: Msg) -> None:
             await request.respond(request.data)
 
-        async def work(client, jetstream):
+        async def work(client: Client, jetstream: JetStreamContext) -> None:
             await client.subscribe("echo", queue="servers", cb=echo)
             assert (await client.request("echo", self.data, timeout=TIMEOUT)).data == self.data
 
@@ -156,38 +167,41 @@ class Application:
 
         self.nats(work)
 
-    def shared_topic(self):
-        """The name under which Kafka and Redis clients see the stream PARCELS. No other such stream is listed."""
-        [topic] = [name for name in self.admin.list_topics(timeout=TIMEOUT).topics if name.startswith("queue-PARCELS-")]
+    def shared_topic(self, stream: str) -> str:
+        """The name under which Kafka and Redis clients see a stream. No other application's stream is listed."""
+        topics = self.admin.list_topics(timeout=TIMEOUT).topics
+        [topic] = [name for name in topics if name.startswith(f"queue-{stream}-")]
         return topic
 
-    def check_data(self):
+    def check_data(self) -> None:
         """Everything that the `use_` methods have stored is there, and nothing else."""
-        async def work(_client, jetstream):
+        async def work(_client: Client, jetstream: JetStreamContext) -> None:
             assert (await jetstream.get_last_msg("PARCELS", "parcels.new")).data == self.data
             assert (await (await jetstream.key_value("settings")).get("owner")).value == self.data
 
         self.nats(work)
         assert self.records(f"{self.name}.orders") == [self.data]
-        assert self.records(self.shared_topic()) == [self.data]
-        assert len(self.redis.xrange(self.shared_topic())) == 1
+        for stream in ("PARCELS", "history"):
+            assert self.records(self.shared_topic(stream)) == [self.data]
+        assert len(self.redis.xrange(self.shared_topic("PARCELS"))) == 1
         assert [fields for _, fields in self.redis.xrange(f"{self.name}.visits:eu")] == [{b"by": self.data}]
         assert self.redis.get(f"{self.name}.lock") == self.data
         with self.amqp() as connection:
             method, _, body = connection.channel().basic_get("jobs")
             assert (body, method.message_count) == (self.data, 0)
 
-    def check_topic_is_denied(self, topic):
+    def check_topic_is_denied(self, topic: str) -> None:
         denied(KafkaException, "TOPIC_AUTHORIZATION_FAILED", self.subscribe, topic)
         denied(KafkaException, "TOPIC_AUTHORIZATION_FAILED", self.produce, topic)
         denied(KafkaException, "TOPIC_AUTHORIZATION_FAILED", self.admin.delete_topics([topic])[topic].result, TIMEOUT)
         self.check_key_is_denied(topic)
 
-    def check_key_is_denied(self, key):
-        for verb, *rest in map(str.split, ["XRANGE - +", "XADD * a b", "GET", "SET a", "DEL", "PUBLISH a", "SUBSCRIBE"]):
+    def check_key_is_denied(self, key: str) -> None:
+        for command in ["XRANGE - +", "XADD * a b", "GET", "SET a", "DEL", "PUBLISH a", "SUBSCRIBE"]:
+            verb, *rest = command.split()
             denied(redis.exceptions.NoPermissionError, "", self.redis.execute_command, verb, key, *rest)
 
-    def check_names_are_denied(self, other):
+    def check_names_are_denied(self, other: str) -> None:
         group = f"{other}.readers"
         denied(KafkaException, "GROUP_AUTHORIZATION_FAILED", self.admin.delete_consumer_groups([group])[group].result)
         producer = Producer(self.kafka | {"transactional.id": f"{other}.writer"})
@@ -197,11 +211,11 @@ class Application:
         assert self.redis.keys(f"{other}*") == []
         denied(redis.exceptions.ResponseError, "", self.redis.flushall)
 
-    def check_vhost_is_denied(self, vhost):
+    def check_vhost_is_denied(self, vhost: str) -> None:
         denied(pika.exceptions.AMQPConnectionError, "530", self.amqp, vhost)
         denied(nats.errors.Error, "Authorization Violation", self.nats, None, f"{vhost}:{self.name}")
 
-    def check_queue_does_not_adopt(self, topic):
+    def check_queue_does_not_adopt(self, topic: str) -> None:
         """In the virtual host `/`, a queue would use the topic of the same name."""
         with self.amqp() as connection:
             channel = connection.channel()
@@ -210,11 +224,16 @@ class Application:
             channel.basic_publish("", topic, self.data)
             channel.queue_delete(topic)
 
-    def delete_logs_of_vhost(self):
-        async def work(_client, jetstream):
+    def declare_queue(self, name: str) -> None:
+        with self.amqp() as connection:
+            connection.channel().queue_declare(name, durable=True)
+
+    def delete_logs_of_vhost(self) -> None:
+        async def work(_client: Client, jetstream: JetStreamContext) -> None:
             await jetstream.delete_stream("PARCELS")
             await jetstream.delete_key_value("settings")
 
         self.nats(work)
         with self.amqp() as connection:
-            connection.channel().queue_delete("jobs")
+            for queue in ("jobs", "history"):
+                connection.channel().queue_delete(queue)

@@ -8,8 +8,10 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 from application import Application
 from common import BINARY, REPOSITORY, WORK, add_host, isolate, run
@@ -17,13 +19,13 @@ from common import BINARY, REPOSITORY, WORK, add_host, isolate, run
 ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": str(WORK)}
 
 
-def flotilla(line):
+def flotilla(line: str) -> str:
     contexts = {"FLOTILLA_CONTEXTS": str(WORK / "cluster/contexts.toml")}
     return run(BINARY, *line.split(), cwd=WORK, env=ENVIRONMENT | contexts)
 
 
 @contextmanager
-def cluster(wrappers, options=()):
+def cluster(wrappers: dict[str, list[str | Path]], options: Sequence[str] = ()) -> Iterator[None]:
     """`wrappers` has, for each host, the command that runs a program there."""
     run(BINARY, "init", "--hosts", ",".join(wrappers), "--out", WORK / "cluster", *options, env=ENVIRONMENT)
     nodes = []
@@ -43,7 +45,7 @@ def cluster(wrappers, options=()):
             node.wait()
 
 
-def add_and_use(name):
+def add_and_use(name: str) -> Application:
     print(flotilla(f"user add {name} --app {name}. --out {name}"))
     application = Application(WORK / name)
     uses = [application.use_kafka, application.use_amqp, application.use_redis, application.use_nats]
@@ -52,22 +54,26 @@ def add_and_use(name):
     return application
 
 
-def topics_in(vhost):
+def topics_in(vhost: str) -> dict[str, str]:
     return {queue["name"]: queue["topic"] for queue in json.loads(flotilla(f"queue ls --vhost {vhost} -o json"))}
 
 
-def two_applications():
+def two_applications() -> Application:
     shop, mail = add_and_use("shop"), add_and_use("mail")
     missing = json.loads(flotilla("acl missing -o json"))
     assert missing == [], missing
 
+    # A name with the other application's prefix gives that application no access.
+    shop.declare_queue("mail.outbox")
     topics = topics_in("shop") | topics_in("/")
-    for topic in ["shop.orders", *(topics[log] for log in ("jobs", "PARCELS", "KV_settings", "shop.visits:eu"))]:
+    logs = ["jobs", "history", "mail.outbox", "PARCELS", "KV_settings", "shop.visits:eu"]
+    for topic in ["shop.orders", *(topics[log] for log in logs)]:
         mail.check_topic_is_denied(topic)
     mail.check_names_are_denied("shop")
     mail.check_vhost_is_denied("shop")
     mail.check_vhost_is_denied("/")
     mail.check_queue_does_not_adopt("shop.orders")
+    mail.check_queue_does_not_adopt(topics["jobs"])
     mail.check_data()
     mail.delete_logs_of_vhost()
     shop.check_data()
@@ -78,20 +84,21 @@ def two_applications():
     return shop
 
 
-def loopback():
+def loopback() -> None:
     listeners = enumerate(["kafka", "amqp", "redis", "nats", "admin", "peer"], int(os.environ["FIRST_PORT"]))
     with cluster({f"127.0.0.{n}": [] for n in (1, 2, 3)}, [f"--{name}-port={port}" for port, name in listeners]):
         two_applications()
 
 
-def namespaces():
+def namespaces() -> None:
     jars = run(REPOSITORY / "tests/clients/peer/lib")
     isolate()
     wrappers = {}
     for host in map(add_host, (1, 2, 3)):
         (WORK / host).mkdir()
         # `ip netns exec` gives the process its own mounts.
-        wrappers[host] = ["ip", "netns", "exec", host, "sh", "-c", 'mount --bind "$0" /var/lib && exec "$@"', WORK / host]
+        script = 'mount --bind "$0" /var/lib && exec "$@"'
+        wrappers[host] = ["ip", "netns", "exec", host, "sh", "-c", script, WORK / host]
 
     with cluster(wrappers):
         shop = two_applications()

@@ -12,12 +12,14 @@ use crate::get;
 
 /// By default, the dead-letter topic of a share group must have this prefix.
 const DEAD_LETTERS: &str = "dlq.";
+/// Outside the virtual host `/`, the topic of every queue and stream has this prefix.
+const QUEUE_TOPICS: &str = "queue-";
 /// Leaves room in a topic's name for `DEAD_LETTERS` and for the application's own part.
 const NAME_BYTES_MAX: usize = 200;
 const RESERVED: [(&str, &str); 4] = [
     ("_", "internal topics such as __consumer_offsets and _schemas"),
     (STRINGS_TOPIC, "the internal topic of Redis strings"),
-    ("queue-", "the queue- topics, which store the queues and streams of all virtual hosts"),
+    (QUEUE_TOPICS, "the queue- topics, which store the queues and streams of all virtual hosts"),
     (DEAD_LETTERS, "the dlq. topics, which store the dead letters of all applications"),
 ];
 
@@ -152,13 +154,16 @@ impl<'a> Application<'a> {
             let user = acl.principal.trim_start_matches(USER_TYPE);
             if user == *name || user == ANY {
                 warnings.push(format!("an existing ACL also applies to {name}: {acl}"));
-            } else if !acl.is_deny && own.iter().any(|own| share_a_name(own, acl)) {
+            } else if !acl.is_deny {
+                let overlaps = own.iter().any(|own| own.kind == acl.kind && overlap(&own.name, &acl.name));
                 ensure!(
-                    !claims_prefix(acl),
+                    !(overlaps && claims_prefix(acl)),
                     "the prefix '{prefix}' overlaps the prefix of {user} ({acl}): choose another prefix, or remove \
                      that ACL with `flotilla acl rm`"
                 );
-                warnings.push(format!("an existing ACL gives {user} access to the data of {name}: {acl}"));
+                if covers_queue_topics(acl) || own.iter().any(|own| share_a_name(own, acl)) {
+                    warnings.push(format!("an existing ACL can give {user} access to the data of {name}: {acl}"));
+                }
             }
         }
 
@@ -192,8 +197,15 @@ impl<'a> Application<'a> {
     }
 }
 
+/// Topic names that differ only in `.` and `_` collide, so the owner of `shop_` could block the topics of `shop.`.
 fn overlap(prefix: &str, other: &str) -> bool {
-    prefix.starts_with(other) || other.starts_with(prefix)
+    let [prefix, other] = [prefix, other].map(|text| text.replace('.', "_"));
+    prefix.starts_with(&other) || other.starts_with(&prefix)
+}
+
+/// Only the hash at the end of such a topic's name depends on the virtual host, so no prefix stays within one.
+fn covers_queue_topics(acl: &Acl) -> bool {
+    acl.kind == Kind::Topic && acl.is_prefix && overlap(&acl.name, QUEUE_TOPICS)
 }
 
 fn share_a_name(one: &Acl, other: &Acl) -> bool {
@@ -233,7 +245,7 @@ mod tests {
     fn prefixes_overlap_in_both_directions() {
         let existing = Existing { acls: SHOP.acls(), ..Existing::default() };
         let check = |prefix| Application { name: "mail", prefix }.check(&existing);
-        for prefix in ["s", "shop", "shop.", "shop.eu."] {
+        for prefix in ["s", "shop", "shop.", "shop.eu.", "shop_", "shop_eu."] {
             assert!(check(prefix).is_err(), "{prefix}");
         }
         assert!(check("shops.").unwrap().is_empty());
@@ -247,8 +259,10 @@ mod tests {
             Acl { operation: Operation::Read, ..audit.acl(Kind::Topic, "shop.") },
             Acl { is_prefix: false, ..audit.acl(Kind::Topic, ANY) },
             Acl { is_prefix: false, ..audit.acl(Kind::Topic, "shop.orders") },
+            audit.acl(Kind::Topic, "q"),
+            audit.acl(Kind::Topic, "queue-jobs-"),
             SHOP.acl(Kind::Topic, "old."),
         ];
-        assert_eq!(SHOP.check(&Existing { acls, ..Existing::default() }).unwrap().len(), 4);
+        assert_eq!(SHOP.check(&Existing { acls, ..Existing::default() }).unwrap().len(), 6);
     }
 }

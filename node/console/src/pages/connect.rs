@@ -65,7 +65,8 @@ impl Required {
                     "This cluster requires authentication. Replace NAME and PASSWORD, and percent-encode them in a "
                     "URL. If authorization is enabled, use topics, queues and streams that the user may access. "
                     code { "flotilla user add NAME --app PREFIX --out DIR" }
-                    " creates a user with permissions and client configurations."
+                    " creates a user with permissions and client configurations. For such a user, start topics and "
+                    "Redis keys with the prefix, and take the AMQP URL and the NATS user from DIR/app.env."
                 }
             }
         }
