@@ -1,7 +1,8 @@
 //! Decodes Avro with `apache-avro`, and writes the result as plain JSON.
 //!
 //! The library limits the depth and the memory of a message, but not the work for a schema: it copies a type for each
-//! alias, and expands default values. Therefore it receives only the attributes that decoding needs.
+//! alias and for each enclosing type, and expands default values. Therefore it receives only the attributes that
+//! decoding needs, and only schemas of limited complexity.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,10 @@ use apache_avro::{BigDecimal, Decimal, Schema, util};
 use serde_json::{Value as Json, json};
 
 use crate::json::JsonWriter;
-use crate::limits::{AVRO_DEPTH_MAX, AVRO_MEMORY_BYTES_MAX, DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, NAME_BYTES_MAX};
+use crate::limits::{
+    AVRO_DEPTH_MAX, AVRO_MEMORY_BYTES_MAX, DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, NAME_BYTES_MAX, SCHEMA_COST_MAX,
+    VALUE_COST,
+};
 
 const NEEDED_ATTRIBUTES: [&str; 10] =
     ["type", "name", "namespace", "fields", "symbols", "items", "values", "size", "precision", "scale"];
@@ -31,9 +35,10 @@ impl AvroSchema {
         util::max_decode_recursion_depth(AVRO_DEPTH_MAX);
 
         let mut fields = Vec::new();
+        let mut budget = SCHEMA_COST_MAX;
         for (index, text) in texts.iter().enumerate() {
             let mut schema: Json = serde_json::from_str(text).ok()?;
-            reduce(&mut schema, 1)?;
+            reduce(&mut schema, 1, &mut budget)?;
             fields.push(json!({ "name": format!("schema{index}"), "type": schema }));
         }
         let bundle = Schema::parse(json!({ "type": "record", "name": "FlotillaBundle", "fields": fields })).ok()?;
@@ -59,17 +64,19 @@ impl AvroSchema {
 
 /// Removes the attributes that decoding does not need, and checks the limits. Logical types other than decimals are
 /// shown as their underlying types.
-fn reduce(schema: &mut Json, depth: usize) -> Option<()> {
+fn reduce(schema: &mut Json, depth: usize, budget: &mut usize) -> Option<()> {
+    *budget = budget.checked_sub(VALUE_COST + depth)?;
     match schema {
         _ if depth > AVRO_DEPTH_MAX => None,
         Json::String(name) if name.len() > NAME_BYTES_MAX => None,
-        Json::Array(items) => items.iter_mut().try_for_each(|item| reduce(item, depth + 1)),
+        Json::Array(items) => items.iter_mut().try_for_each(|item| reduce(item, depth + 1, budget)),
         Json::Object(attributes) => {
+            let is_binary = matches!(attributes.get("type").and_then(Json::as_str), Some("bytes" | "fixed"));
             attributes.retain(|name, value| {
                 NEEDED_ATTRIBUTES.contains(&name.as_str())
-                    || (name == "logicalType" && value.as_str() == Some("decimal"))
+                    || (is_binary && name == "logicalType" && value.as_str() == Some("decimal"))
             });
-            attributes.values_mut().try_for_each(|value| reduce(value, depth + 1))
+            attributes.values_mut().try_for_each(|value| reduce(value, depth + 1, budget))
         }
         _ => Some(()),
     }

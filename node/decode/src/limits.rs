@@ -25,8 +25,12 @@ pub const RECORD_OVERHEAD_BYTES: usize = 128;
 pub const SCHEMA_BYTES_MAX: usize = 256 << 10;
 /// The schemas that one schema refers to, directly or indirectly. They are collected recursively.
 pub const REFERENCES_MAX: usize = 100;
-/// A name or a namespace. The parser copies a namespace into every name within it.
-pub const NAME_BYTES_MAX: usize = 512;
+/// The work of parsing a schema. Each JSON value costs its depth, because the parser copies it for each enclosing type.
+pub const SCHEMA_COST_MAX: usize = 200_000;
+/// What each JSON value costs in addition to its depth.
+pub const VALUE_COST: usize = 8;
+/// A name or a namespace. The parser validates and copies a namespace for every name within it.
+pub const NAME_BYTES_MAX: usize = 256;
 /// The text of the schemas that are kept in parsed form, which is several times larger.
 pub const PARSED_BYTES_MAX: usize = 1 << 20;
 

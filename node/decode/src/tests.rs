@@ -99,10 +99,30 @@ fn excessive_schemas_are_not_parsed() {
     assert_eq!(avro(&nested(63), b"\0").unwrap(), "[]");
 
     let large = json!({ "type": "int", "doc": "x".repeat(SCHEMA_BYTES_MAX) });
-    for schema in [nested(64), large, record(&"x".repeat(513), &json!("int")), json!("Missing")] {
+    for schema in [nested(64), large, record(&"x".repeat(257), &json!("int")), json!("Missing")] {
         assert_eq!(avro(&schema, b"\0"), Err(DecodeError::BadSchema(1)));
     }
     assert_eq!(Decoder::default().add_schema(&vec![0; TOPIC_BYTES_MAX]), Err(DecodeError::TooManySchemas));
+}
+
+#[test]
+fn a_schema_may_be_wide_or_deep_but_not_both() {
+    let fields: Vec<_> = (0..2_000).map(|index| json!({ "name": format!("f{index}"), "type": "null" })).collect();
+    let wide = json!({ "type": "record", "name": "Wide", "fields": fields });
+    assert!(avro(&wide, b"").is_ok());
+
+    let both = (0..15).fold(wide, |inner, level| record(&format!("R{level}"), &inner));
+    assert_eq!(avro(&both, b""), Err(DecodeError::BadSchema(1)));
+}
+
+#[test]
+fn an_empty_message_cannot_expand_exponentially() {
+    let schema = (1..16).fold(record("R0", &json!("null")), |inner, level| {
+        let mut fields = vec![json!({ "name": "first", "type": inner })];
+        fields.extend((0..9).map(|index| json!({ "name": format!("f{index}"), "type": inner["name"] })));
+        json!({ "type": "record", "name": format!("R{level}"), "fields": fields })
+    });
+    assert_eq!(avro(&schema, b""), Err(DecodeError::Mismatch(1)));
 }
 
 #[test]
