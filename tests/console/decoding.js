@@ -3,7 +3,7 @@ const assert = require("node:assert/strict");
 const { execFile } = require("node:child_process");
 const { promisify } = require("node:util");
 const { run } = require("./browser");
-const { nodes, v1, eventually, range } = require("./clients");
+const { nodes, kafka, v1, eventually, range } = require("./clients");
 
 const execute = promisify(execFile);
 // More than one response of a leader holds.
@@ -15,8 +15,8 @@ const registration = (id, schema, schemaType) => ({
   messages: [{ key: `s${id}`, value: JSON.stringify({ subject: `s${id}`, version: 1, id, schema, schemaType }) }],
 });
 
-function consume(options, login = {}) {
-  const words = `topic consume orders --bootstrap ${nodes[0].kafka} ${options}`.split(" ");
+function consume(options, login = {}, topic = "orders") {
+  const words = `topic consume ${topic} --bootstrap ${nodes[0].kafka} ${options}`.split(" ");
   return execute(process.env.FLOTILLA_BIN, words, { env: { ...process.env, ...login }, timeout: 60_000 });
 }
 
@@ -99,6 +99,35 @@ run({
     assert.match((await following).stdout, /\n"REFUNDED"\n$/);
   },
 
+  async "a large schema topic replaces the old one"(t) {
+    const count = process.env.FLOTILLA_LONG ? 50_000 : 2_000;
+    const topic = "_schemas";
+    await t.page.goto("about:blank");
+    await t.admin.deleteTopics({ topics: [topic], timeout: 60_000 });
+    await t.admin.createTopics({ topics: [topic, "large"].map((topic) => ({ topic, numPartitions: 1 })) });
+
+    // The shared producer has sequence numbers for the deleted topic.
+    const producer = kafka().producer();
+    await producer.connect();
+    const schema = (id) => JSON.stringify({ type: "enum", name: `E${id}`, symbols: [`S${id}`], doc: "x".repeat(1000) });
+    for (let first = 1; first <= count; first += 500) {
+      const messages = range(500).flatMap((index) => registration(first + index, schema(first + index)).messages);
+      await eventually(() => producer.send({ topic, messages }));
+    }
+    const references = [1, count].map((id) => ({ name: `E${id}`, subject: `s${id}`, version: 1 }));
+    const union = { subject: "union", version: 1, id: 9, schema: JSON.stringify(["E1", `E${count}`]), references };
+    await producer.send({ topic, messages: [{ key: "union", value: JSON.stringify(union) }] });
+    await producer.send({ topic: "large", messages: [{ value: framed(9, 2, 0) }] });
+    await producer.disconnect();
+
+    await t.open(`records?topic=large&value=S${count}`);
+    await t.reloading(async () => assert.equal((await t.rows())[0][4], `Avro, schema 9 "S${count}"`));
+    assert.equal((await consume("--decode -n 1", {}, "large")).stdout, `"S${count}"\n`);
+
+    // The next step needs the schemas of the orders again.
+    await execute("./run", ["--python", "avro_producer.py", nodes[0].kafka, "1"]);
+  },
+
   async "a user who may not read the schemas learns nothing from them"(t) {
     const secure = (path, body) => v1(path, body, { authorization: "Bearer the-token-of-the-tests" });
     const allow = (name) => secure("acls", [{ principal: "User:bob", operation: "read", kind: "topic", name }]);
@@ -112,7 +141,7 @@ run({
 
     await t.page.setExtraHTTPHeaders({ authorization: `Basic ${btoa("bob:of-bob")}` });
     await t.open("records?topic=orders&value=PAID");
-    await t.reloading(() => endsWith(t, /^0 records found. 1,203 binary values.*permission to read topic _schemas/));
+    await t.reloading(() => endsWith(t, /^0 records found. 1,204 binary values.*permission to read topic _schemas/));
     await eventually(async () => {
       const { stdout, stderr } = await consumeAsBob();
       assert.match(stderr, /cannot read topic _schemas/);

@@ -9,17 +9,19 @@ use std::time::Duration;
 use maud::{Markup, html};
 use model::controller::Topic;
 use node_core::access::{Permit, Read};
-use node_core::log::{RAW_FIELD_BYTES_MAX, RecordView, read_raw};
+use node_core::log::{RAW_FIELD_BYTES_MAX, RecordView, SearchError, read_raw};
 use node_core::message::view::brief_text;
 use node_decode::{DecodeError, Decoded, Decoder, MESSAGE_BYTES_MAX, SCHEMAS_TOPIC};
 use tokio::task::yield_now;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::request::Request;
 use super::widgets::badge;
 
-/// No read for a list, or of the schemas, begins after this time.
+/// The time for decoding a list, and for finding one schema.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request forgets its schemas when they exceed this size, and reads them again as needed.
+const LOADED_BYTES_MAX: usize = 2 << 20;
 /// The records of a list that are within this many offsets share a read.
 const NEARBY_OFFSETS: i64 = 200;
 
@@ -52,62 +54,73 @@ impl Previews {
     }
 }
 
-/// Decodes for one request. It reads the schemas when a record first needs one.
+/// Decodes for one request. It reads each schema when a record first needs it.
 #[derive(Default)]
 pub struct RecordDecoder {
     decoder: Decoder,
-    /// The next offset to read in the schema topic.
-    next_schema: i64,
-    has_read_schemas: bool,
-    /// Why schemas are missing.
+    loaded_bytes: usize,
+    has_updated_index: bool,
+    /// Why schemas are missing. No more schemas are read once this is set.
     pub schema_problem: Option<String>,
 }
 
 impl RecordDecoder {
     /// Lets a long request find new schemas, and notice that the viewer may no longer read schemas.
     pub fn refresh(&mut self, request: &Request) {
-        self.has_read_schemas = false;
+        self.has_updated_index = false;
+        self.schema_problem = None;
         if readable(request, SCHEMAS_TOPIC).is_none() {
             *self = Self::default();
         }
     }
 
     pub async fn decode(&mut self, request: &Request, bytes: &[u8]) -> Outcome {
-        if !self.has_read_schemas && self.decoder.lacks_schema(bytes) {
-            self.has_read_schemas = true;
-            self.schema_problem = Box::pin(self.read_schemas(request)).await;
+        if self.schema_problem.is_none()
+            && let Some(id) = self.decoder.missing_schema(bytes)
+        {
+            let loaded = timeout(READ_TIMEOUT, Box::pin(self.load_schema(request, id))).await;
+            self.schema_problem = loaded.unwrap_or_else(|_| {
+                Some(format!("reading topic {SCHEMAS_TOPIC} timed out: reload the page to continue"))
+            });
         }
         self.decoder.decode(bytes)
     }
 
-    /// Returns the text of a notice if the schemas are incomplete.
-    async fn read_schemas(&mut self, request: &Request) -> Option<String> {
+    /// Returns the text of a notice if the schema topic cannot be read.
+    async fn load_schema(&mut self, request: &Request, id: u32) -> Option<String> {
         let Some(topic) = readable(request, SCHEMAS_TOPIC) else {
             let exists = request.rooms.image().topic(SCHEMAS_TOPIC).is_some();
             return exists.then(|| format!("you do not have permission to read topic {SCHEMAS_TOPIC}"));
         };
+        let values = match self.read_schema(request, &topic, id).await {
+            Ok(values) => values,
+            Err(error) => return Some(format!("cannot read topic {SCHEMAS_TOPIC}: {error}")),
+        };
 
-        let until = Instant::now() + READ_TIMEOUT;
-        while Instant::now() < until {
-            let scanned = match read_raw(&request.rooms.log, &topic, 0, self.next_schema, usize::MAX).await {
-                Ok(scanned) => scanned,
-                Err(error) => return Some(format!("cannot read topic {SCHEMAS_TOPIC}: {error}")),
-            };
-            for record in &scanned.records {
-                if record.labelled.0.transaction.is_none()
-                    && let Err(error) = self.decoder.add_schema(record.value.bytes())
-                {
-                    return Some(error.to_string());
-                }
-            }
-
-            self.next_schema = scanned.next;
-            if scanned.next >= scanned.end {
-                return None;
-            }
-            yield_now().await;
+        if self.loaded_bytes > LOADED_BYTES_MAX {
+            self.decoder = Decoder::default();
+            self.loaded_bytes = 0;
         }
-        Some(format!("reading topic {SCHEMAS_TOPIC} timed out"))
+        for value in values {
+            self.loaded_bytes += value.len();
+            if let Err(error) = self.decoder.add_schema(&value) {
+                return Some(error.to_string());
+            }
+        }
+        None
+    }
+
+    async fn read_schema(
+        &mut self,
+        request: &Request,
+        topic: &Permit<Read, Arc<Topic>>,
+        id: u32,
+    ) -> Result<Vec<Vec<u8>>, SearchError> {
+        if !self.has_updated_index {
+            request.schemas.update(&request.rooms.log, topic).await?;
+            self.has_updated_index = true;
+        }
+        request.schemas.read(&request.rooms.log, topic, id).await
     }
 
     /// Returns `None` if the record is text, or its leader does not supply the bytes.
@@ -144,6 +157,9 @@ impl RecordDecoder {
             };
 
             for raw in scanned.records {
+                if Instant::now() >= until {
+                    break;
+                }
                 let position = (partition, raw.offset());
                 if raw.offset() != first && !wanted.remove(&position) {
                     continue;

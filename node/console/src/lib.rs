@@ -15,10 +15,13 @@ mod pages;
 mod pictures;
 mod records;
 mod request;
+mod schemas;
 mod settings;
 mod tail;
 mod text;
 mod widgets;
+
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{self, State};
@@ -31,6 +34,7 @@ use node_core::rooms::Rooms;
 use failure::Failure;
 use frame::Page;
 use request::Request;
+use schemas::SchemaFinder;
 
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
@@ -44,11 +48,13 @@ const HEADERS: [(HeaderName, &str); 4] = [
 
 /// One handler serves all pages, since each further one adds a copy of axum's generic code to the binary.
 pub fn routes() -> Router<Rooms> {
-    Router::new().route("/", get(serve)).route("/console/{page}", get(serve).post(serve))
+    let schemas = Arc::new(SchemaFinder::default());
+    let handler = move |State(rooms): State<Rooms>, http: extract::Request| serve(rooms, schemas, http);
+    Router::new().route("/", get(handler.clone())).route("/console/{page}", get(handler.clone()).post(handler))
 }
 
-async fn serve(State(rooms): State<Rooms>, http: extract::Request) -> Response {
-    let mut response = match Request::read(rooms, http, need_of).await {
+async fn serve(rooms: Rooms, schemas: Arc<SchemaFinder>, http: extract::Request) -> Response {
+    let mut response = match Request::read(rooms, schemas, http, need_of).await {
         Ok(request) => respond(request).await,
         Err(failure) => failure.into_response(),
     };

@@ -12,7 +12,7 @@ use super::decoding::RecordDecoder;
 use super::failure::Result;
 use super::request::Request;
 
-/// A step reports its progress after this time. Each step reads the schemas again.
+/// A step reports its progress after this time.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Decoding lets the node's other tasks run this often.
 const YIELD_INTERVAL: Duration = Duration::from_millis(1);
@@ -40,8 +40,6 @@ pub async fn find(
         return Ok(found);
     }
 
-    // A slow read of the schemas counts as one interval, so that it cannot use up every step.
-    let mut spent = Duration::ZERO;
     let until = Instant::now() + STEP_INTERVAL;
     while !search.is_complete() && found.records.len() < count && Instant::now() < until {
         let mut scanned = match search.candidates(log).await {
@@ -54,9 +52,10 @@ pub async fn find(
             other => other?,
         };
 
-        let mut resumed = Instant::now();
+        let received = Instant::now();
+        let mut resumed = received;
         for record in std::mem::take(&mut scanned.records) {
-            if found.records.len() == count || spent >= 2 * STEP_INTERVAL {
+            if found.records.len() == count || resumed - received >= STEP_INTERVAL {
                 scanned.next = record.offset();
                 break;
             }
@@ -66,7 +65,6 @@ pub async fn find(
                 None => found.unreadable += 1,
             }
             if resumed.elapsed() >= YIELD_INTERVAL {
-                spent += resumed.elapsed().min(STEP_INTERVAL);
                 yield_now().await;
                 resumed = Instant::now();
             }

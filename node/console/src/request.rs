@@ -20,6 +20,7 @@ use node_core::log::Tail;
 use node_core::rooms::Rooms;
 
 use super::failure::{Failure, Result};
+use super::schemas::SchemaFinder;
 use super::text::url;
 
 /// Stands for the host that the browser has asked.
@@ -33,6 +34,7 @@ type Parameters = BTreeMap<String, String>;
 
 pub struct Request {
     pub rooms: Rooms,
+    pub schemas: Arc<SchemaFinder>,
     pub caller: Caller,
     /// The last segment of the path; empty for the overview.
     pub page: String,
@@ -46,6 +48,7 @@ impl Request {
     /// Every request passes here. A caller that lacks the page's role is refused before its body is read.
     pub async fn read(
         rooms: Rooms,
+        schemas: Arc<SchemaFinder>,
         http: extract::Request,
         need_of: fn(&str) -> Option<RequiredAccess>,
     ) -> Result<Self> {
@@ -60,7 +63,8 @@ impl Request {
         if let Some(need) = need_of(&page) {
             rooms.access.require(&caller, need).await?;
         }
-        let mut request = Self { rooms, caller, page, query, form: Parameters::new(), headers: http.headers().clone() };
+        let mut request =
+            Self { rooms, schemas, caller, page, query, form: Parameters::new(), headers: http.headers().clone() };
         if http.method() == Method::POST {
             // Another site's page cannot make a browser send this header.
             if request.header("hx-request").is_empty() {

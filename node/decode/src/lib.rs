@@ -18,7 +18,8 @@ mod schemas;
 mod tests;
 
 pub use error::DecodeError;
-pub use limits::MESSAGE_BYTES_MAX;
+pub use limits::{MESSAGE_BYTES_MAX, REFERENCES_MAX};
+pub use schemas::SchemaIndex;
 use schemas::{SchemaType, Schemas};
 
 /// The topic of Confluent Schema Registry and Karapace. Both use only its first partition.
@@ -57,9 +58,10 @@ impl Decoder {
         self.schemas.add(value)
     }
 
-    /// Whether `bytes` names a schema that has not been added.
-    pub fn lacks_schema(&self, bytes: &[u8]) -> bool {
-        split_schema_id(bytes).is_some_and(|(id, _)| self.schemas.type_of(id).is_none())
+    /// The id of the schema that `bytes` names, if that schema has not been added.
+    pub fn missing_schema(&self, bytes: &[u8]) -> Option<u32> {
+        let (id, _) = split_schema_id(bytes)?;
+        self.schemas.type_of(id).is_none().then_some(id)
     }
 
     /// Returns `None` for text, which needs no decoding.

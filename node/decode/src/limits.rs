@@ -17,9 +17,11 @@ pub const PROTOBUF_DEPTH_MAX: usize = 16;
 /// The fields of one Protobuf message, which are sorted in memory.
 pub const PROTOBUF_FIELDS_MAX: usize = 100_000;
 
-/// The records of the schema topic that one viewer reads, and may keep in memory.
-pub const TOPIC_BYTES_MAX: usize = 32 << 20;
-/// What each record adds to that size, so that the number of records is bounded too.
+/// The records of the schema topic that one decoder accepts. Only the command line adds the whole topic.
+pub const TOPIC_BYTES_MAX: usize = 256 << 20;
+/// The subjects in an index of the schema topic.
+pub const INDEX_BYTES_MAX: usize = 32 << 20;
+/// What each record adds to those sizes, so that the number of records is bounded too.
 pub const RECORD_OVERHEAD_BYTES: usize = 128;
 /// An Avro schema together with the schemas that it refers to.
 pub const SCHEMA_BYTES_MAX: usize = 256 << 10;

@@ -7,7 +7,9 @@ use serde::Deserialize;
 
 use crate::avro::AvroSchema;
 use crate::error::DecodeError;
-use crate::limits::{PARSED_BYTES_MAX, RECORD_OVERHEAD_BYTES, REFERENCES_MAX, SCHEMA_BYTES_MAX, TOPIC_BYTES_MAX};
+use crate::limits::{
+    INDEX_BYTES_MAX, PARSED_BYTES_MAX, RECORD_OVERHEAD_BYTES, REFERENCES_MAX, SCHEMA_BYTES_MAX, TOPIC_BYTES_MAX,
+};
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -29,10 +31,52 @@ struct Registration {
     references: Option<Vec<SubjectVersion>>,
 }
 
+impl Registration {
+    fn parse(value: &[u8]) -> Option<Self> {
+        // A subject such as `:.staging:orders` belongs to another schema context, which has its own ids.
+        serde_json::from_slice::<Self>(value).ok().filter(|parsed| !parsed.subject.starts_with(":."))
+    }
+}
+
 #[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 struct SubjectVersion {
     subject: String,
     version: i64,
+}
+
+/// The offsets of the schemas in their topic, for a caller that cannot keep all schemas in memory.
+#[derive(Default)]
+pub struct SchemaIndex {
+    by_id: BTreeMap<u32, i64>,
+    by_version: BTreeMap<SubjectVersion, i64>,
+    bytes: usize,
+}
+
+impl SchemaIndex {
+    /// Adds the next record of the topic. A full index ignores new schemas.
+    pub fn add(&mut self, offset: i64, value: &[u8]) {
+        let Some(Registration { id, subject, version, .. }) = Registration::parse(value) else { return };
+        let name = SubjectVersion { subject, version };
+        if !self.by_id.contains_key(&id) || !self.by_version.contains_key(&name) {
+            let bytes = self.bytes + name.subject.len() + RECORD_OVERHEAD_BYTES;
+            if bytes > INDEX_BYTES_MAX {
+                return;
+            }
+            self.bytes = bytes;
+        }
+        self.by_id.insert(id, offset);
+        self.by_version.insert(name, offset);
+    }
+
+    pub fn offset_of(&self, id: u32) -> Option<i64> {
+        self.by_id.get(&id).copied()
+    }
+
+    /// The offsets of the schemas that the record with `value` refers to directly.
+    pub fn references(&self, value: &[u8]) -> Vec<i64> {
+        let names = Registration::parse(value).and_then(|parsed| parsed.references).unwrap_or_default();
+        names.iter().filter_map(|name| self.by_version.get(name).copied()).collect()
+    }
 }
 
 #[derive(Default)]
@@ -52,10 +96,7 @@ impl Schemas {
             return Err(DecodeError::TooManySchemas);
         }
 
-        // A subject such as `:.staging:orders` belongs to another schema context, which has its own ids.
-        if let Ok(added) = serde_json::from_slice::<Registration>(value)
-            && !added.subject.starts_with(":.")
-        {
+        if let Some(added) = Registration::parse(value) {
             self.ids.insert(SubjectVersion { subject: added.subject.clone(), version: added.version }, added.id);
             self.by_id.insert(added.id, added);
             self.forget_parsed();

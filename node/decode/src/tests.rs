@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::limits::{PROTOBUF_DEPTH_MAX, SCHEMA_BYTES_MAX, TOPIC_BYTES_MAX};
-use super::{DecodeError, Decoder, MESSAGE_BYTES_MAX};
+use super::{DecodeError, Decoder, MESSAGE_BYTES_MAX, SchemaIndex};
 
 fn registration(id: u32, schema: &Value) -> Value {
     json!({ "subject": format!("s{id}"), "version": 1, "id": id, "schema": schema.to_string() })
@@ -70,6 +70,20 @@ fn references_are_followed_once_and_other_contexts_are_ignored() {
     assert_eq!(framed(&all, b"\x02").unwrap(), r#"{"a":{"a":1}}"#);
     assert_eq!(framed(&all[..3], b"\x02"), Err(DecodeError::BadSchema(1)));
     assert_eq!(framed(&all[1..], b"\x02"), Err(DecodeError::UnknownSchema(1)));
+}
+
+#[test]
+fn the_index_finds_the_last_record_of_a_schema_and_of_its_references() {
+    let inner = registration(2, &json!("int"));
+    let mut outer = registration(1, &json!("int"));
+    outer["references"] = json!([{ "subject": "s2", "version": 1 }, { "subject": "s2", "version": 2 }]);
+
+    let mut index = SchemaIndex::default();
+    for (offset, value) in [(3, &inner), (4, &outer), (7, &inner), (8, &Value::Null)] {
+        index.add(offset, value.to_string().as_bytes());
+    }
+    assert_eq!([1, 2, 3].map(|id| index.offset_of(id)), [Some(4), Some(7), None]);
+    assert_eq!(index.references(outer.to_string().as_bytes()), [7_i64]);
 }
 
 #[test]

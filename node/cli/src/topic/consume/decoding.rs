@@ -38,9 +38,9 @@ pub struct RecordDecoder {
 impl RecordDecoder {
     /// Reads the new schemas if any of `records` names an unknown one.
     pub async fn prepare(&mut self, client: &Client, records: &[Record]) {
-        let lacks_schema = records
-            .iter()
-            .any(|record| record.key.iter().chain(&record.value).any(|bytes| self.decoder.lacks_schema(bytes)));
+        let lacks_schema = records.iter().any(|record| {
+            record.key.iter().chain(&record.value).any(|bytes| self.decoder.missing_schema(bytes).is_some())
+        });
         if !lacks_schema || self.failed_at.is_some_and(|at| at.elapsed() < RETRY_DELAY) {
             return;
         }
