@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import re
+import signal
 import socket
 import ssl
 import subprocess
@@ -146,11 +147,16 @@ def secure() -> None:
         assert not succeeds(BINARY, "queue", "ls", "--admin", admin, "--ca", files["ca"])
 
         env = os.environ | {"FLOTILLA_CONTEXTS": files["contexts"]}
+        run(BINARY, "user", "add", "shop", "--app", "shop.", "--out", WORK / "shop", env=env)
+        assert f"{LOCALHOST}:{ports_of(1)['nats']}" in (WORK / "shop/app.env").read_text()
         new_password = run(BINARY, "user", "passwd", files["user"], "--admin", admin, env=env)
 
     fails("", "add --secure")
-    with started(f"--secure --apply={FILE.name}") as dev:
-        assert expect(dev, "ready")["credentials"] == files
+    with started(f"--secure --listen={ALIAS} --apply={FILE.name}") as dev:
+        ready = expect(dev, "ready")
+        admin = ready["nodes"][0]["admin"]
+        assert ready["credentials"] == files and ALIAS in admin
+        assert not is_open(ALIAS, ports_of(1)["peer"])
         assert delay(admin, env=env | {"FLOTILLA_PASSWORD": new_password}) == "7"
         assert not succeeds(BINARY, "queue", "ls", "--admin", admin, env=env), "the first password is valid again"
 
@@ -161,11 +167,15 @@ def mistakes() -> None:
     fails("--insecure", "--listen")
     fails(f"{listen} --insecure --secure", "cannot be used with")
     fails(f"{listen} --insecure --set=listeners.peer={ALIAS}:{ports_of(1)['peer']}", "cannot be combined")
-    fails(f"--secure --set=listeners.kafka_extra=far://{ALIAS}:{ports_of(1)['mapped']}", "requires --listen")
+    for options in ("--secure", f"--apply={FILE.name} --set=insecure=true"):
+        fails(f"{options} --set=listeners.kafka_extra=far://{ALIAS}:{ports_of(1)['mapped']}", "requires --listen")
     fails("--apply=missing.toml", "missing.toml")
     FILE.write_text('[[topic]]\nname = "orders"\npartitons = 3\n')
     fails(f"--apply={FILE.name}", "flotilla.toml:3")
 
 
 if __name__ == "__main__":
+    # Opening the pipe and reading an event have no timeout of their own.
+    signal.signal(signal.SIGALRM, signal.default_int_handler)
+    signal.alarm(180)
     globals()[sys.argv[1]]()

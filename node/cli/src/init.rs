@@ -168,7 +168,7 @@ impl Options {
         } else {
             format!(
                 "Open port {peer} between the hosts, and ports {kafka}, {amqp}, {redis}, {nats} and {http} for clients.
-   Copy each configuration file to its host, and start the node there. For node 1:
+   On each host, install the Flotilla package, copy its configuration file, and start the node. For node 1:
      sudo install -D -g flotilla -m 640 node1.toml /etc/flotilla/node.toml && rm node1.toml
      sudo systemctl enable --now flotilla"
             )
@@ -183,6 +183,7 @@ impl Options {
      flotilla user add shop --app shop. --out shop
 
 When the cluster is healthy, delete cluster.initial_credentials from the configuration files.
+Otherwise, the first password and CA become valid again if all nodes lose their data.
 ",
             output::table(["FILE", "CONTENTS"], &files),
             shell_word(&directory.join(CONTEXTS_FILE))

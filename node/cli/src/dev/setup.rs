@@ -79,7 +79,7 @@ impl Setup {
         for (key, _) in settings.iter().filter_map(|setting| setting.split_once('=')) {
             match key.trim() {
                 "listeners.kafka_extra" => {
-                    ensure!(self.listen.is_some() || !self.secure, "--set {key} requires --listen in a secure cluster");
+                    ensure!(self.listen.is_some(), "with --apply or --secure, --set {key} requires --listen");
                 }
                 key => ensure!(
                     !key.starts_with("listeners."),
