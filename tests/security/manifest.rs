@@ -91,6 +91,7 @@ fn an_error_in_a_manifest_names_its_line_and_nothing_is_applied() {
         ("[[queue]]; name = 'jobs'", 4, "not a queue"),
         ("[[queue]]; name = 'a'; arguments.x-mesage-ttl = 1", 5, "did you mean"),
         ("[[queue]]; name = 'clicks'; arguments.x-max-length = 1", 5, "x-max-length"),
+        ("[[queue]]; name = 'clicks'; arguments.x-queue-type = 'stream'", 5, "cannot change"),
         ("[[binding]]; source = 'absent'; destination = 'clicks'", 3, "absent"),
         ("[[stream]]; name = 'jobs'", 3, "Redis stream"),
         ("[[redis_stream]]; name = 'EVENTS'", 3, "JetStream stream"),
@@ -127,6 +128,11 @@ fn a_manifest_keeps_omitted_keys_and_deletes_messages_only_with_yes() {
     let expected = before.replace("7d", "8d").replace("history = 5", "history = 6");
     assert_eq!(site.as_owner("export"), expected.replace("priority = 0", "priority = 1"));
 
+    applied(&site, "[[policy]]; name = 'rest'; pattern = 'amq.topic'; definition.alternate-exchange = 'rest'", "");
+    applied(&site, "[[queue]]; name = 'shop:mail'", "");
+    let mut client = Nats::anonymous(site.node().nats()).expect("a connection");
+    assert_eq!(client.request(Message::new("events.new", "one")).expect("a reply").json()["seq"], 1);
+
     let request = json!({"manifest": {"bucket": [{"name": "carts", "history": 1}]}});
     site.send(&Who::default(), "POST", "/v1/manifest", &request.to_string()).expect(409);
     for (lines, log) in [
@@ -136,6 +142,11 @@ fn a_manifest_keeps_omitted_keys_and_deletes_messages_only_with_yes() {
         ("[[policy]]; name = 'ttl'; pattern = 'clicks'; definition.message-ttl = '1m'", "clicks"),
         ("[[policy]]; name = 'age'; pattern = 'audit'; definition.max-age = '1D'", "audit"),
         ("[[stream]]; name = 'EVENTS'; max_msgs = 10", "EVENTS"),
+        ("[[stream]]; name = 'EVENTS'; topic_configs.retention.ms = '1h'", "EVENTS"),
+        ("[[stream]]; name = 'EVENTS'; subjects = ['other']; deny_purge = true", "EVENTS"),
+        ("[[quota]]; topic_prefix = 'shop:'; limits.max-disk-bytes = '1GiB'", "shop:mail"),
+        ("[[policy]]; name = 'top'; pattern = 'amq'; priority = 1; definition.max-length = 1", "amq.topic"),
+        ("[[bucket]]; name = 'carts'; ttl = '1h'", "KV_carts"),
         ("[[bucket]]; name = 'carts'; history = 1", "KV_carts"),
     ] {
         let error = rejected(&site, lines);
@@ -174,6 +185,45 @@ fn a_manifest_sets_passwords_and_reports_further_permissions() {
 }
 
 #[test]
+fn a_dry_run_warns_of_deny_acls_that_match_nothing_in_the_cluster_or_the_manifest() {
+    let site = empty();
+    let deny = "[[acl]]; principal = 'User:ann'; kind = 'topic'; name = 'pay'; deny = true; operations = ['read']";
+    let report = applied(&site, deny, "--dry-run");
+    assert_has(&report, "new.toml:1: there is no user");
+    assert_has(&report, "new.toml:1: no topic is named");
+    assert_has(&applied(&site, &deny.replace("pay", "pay*"), "--dry-run"), "matched literally");
+
+    let complete = format!("{deny}; [[queue]]; name = 'pay'; [[user]]; name = 'ann'");
+    assert!(!applied(&site, &complete, "--dry-run").contains("new.toml"));
+    assert_has(&applied(&site, &format!("{complete}; role = 'admin'"), "--dry-run"), "deny ACLs do not apply");
+}
+
+#[test]
+fn a_manifest_writes_restrictions_before_what_they_restrict() {
+    let site = empty();
+    applied(&site, "[[stream]]; name = 'EVENTS'; subjects = ['events.>']; max_age = '1h'; max_bytes = '1MiB'", "");
+    let earlier = site.audit().len();
+    site.as_owner("apply all.toml");
+    until("the bindings are audited", || site.audit().contains("apply binding"));
+
+    let audit = site.audit().split_off(earlier);
+    let actions = [
+        "deny User:shop",
+        "apply stream",
+        "apply topic",
+        "allow User:shop",
+        "apply policy",
+        "apply queue",
+        "apply binding",
+    ];
+    assert!(actions.map(|action| audit.find(action).expect(action)).is_sorted(), "{audit}");
+
+    // A run can stop between a new queue and its topic configs.
+    applied(&site, "[[queue]]; name = 'half'", "");
+    applied(&site, "[[queue]]; name = 'half'; topic_configs.retention.ms = '1h'", "");
+}
+
+#[test]
 fn an_interrupted_manifest_has_its_restrictions_and_can_be_repeated() {
     let mut site = empty();
     let policies: Vec<String> =
@@ -188,7 +238,6 @@ fn an_interrupted_manifest_has_its_restrictions_and_can_be_repeated() {
 
     assert_has(audit.split("allow User:shop").next().expect("the earlier lines"), "deny User:shop");
     assert_has(&site.as_owner("export"), "deny = true");
-    // The topic of `mail` may exist without its shorter retention.
-    site.as_owner("apply all.toml --yes");
+    site.as_owner("apply all.toml");
     assert_eq!(site.as_owner("apply all.toml"), "no changes\n");
 }

@@ -1,6 +1,7 @@
 //! `flotilla apply` and `flotilla export`. A node validates and applies the manifest; this module reads and writes the
 //! file, and prints the node's report.
 
+mod acls;
 mod file;
 mod render;
 
@@ -9,12 +10,9 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::Args;
-use node_admin::AclEntry;
-use node_core::manifest::{ApplyReport, ApplyRequest, EntryKind, KeyChange, ManifestExport};
-use serde_json::json;
+use node_core::manifest::{ApplyReport, ApplyRequest, KeyChange, ManifestExport};
 
 use self::file::ManifestFile;
-use super::acl::unmatched;
 use super::output::{self, counted, escape, print, warn};
 use super::{Admin, Output, http};
 
@@ -40,9 +38,6 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let file = ManifestFile::read(&options.file)?;
     let admin = &options.admin.admin;
     let report = if options.dry_run { preview(admin, &file).await? } else { commit(admin, &file, options.yes).await? };
-    if options.dry_run {
-        changed_acls(&report).iter().filter_map(unmatched::misread_name).for_each(warn);
-    }
     print(options.output.output, &report, differences)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -71,6 +66,8 @@ async fn preview(admin: &str, file: &ManifestFile) -> anyhow::Result<ApplyReport
     file.locate(&report.warnings).into_iter().for_each(warn);
     ensure!(report.errors.is_empty(), "nothing was applied:\n  {}", file.locate(&report.errors).join("\n  "));
 
+    let unmatched = Box::pin(acls::warnings(admin, &file.manifest)).await;
+    file.locate(&unmatched).into_iter().for_each(warn);
     for permission in &report.extra_permissions {
         warn(format!("a permission beyond the file stays in effect: {permission}"));
     }
@@ -87,21 +84,7 @@ async fn commit(admin: &str, file: &ManifestFile, allow_message_deletion: bool) 
         "nothing was applied, because the file can delete messages: confirm with `flotilla apply --yes`"
     );
     let request = ApplyRequest { manifest: file.manifest.clone(), dry_run: false, allow_message_deletion };
-    let report = send(admin, &request).await?;
-    // The users and topics that the ACLs name may not exist until now.
-    Box::pin(unmatched::warn_of(admin, &changed_acls(&report))).await;
-    Ok(report)
-}
-
-/// One ACL for each changed ACL entry. The warnings about them do not depend on the operation.
-fn changed_acls(report: &ApplyReport) -> Vec<AclEntry> {
-    let changes = report.changes.iter().filter(|change| change.kind == EntryKind::Acl);
-    let acls = changes.filter_map(|change| {
-        let mut acl = json!(change.identity);
-        acl["operation"] = json!("all");
-        serde_json::from_value::<AclEntry>(acl).ok()
-    });
-    acls.collect()
+    send(admin, &request).await
 }
 
 async fn send(admin: &str, request: &ApplyRequest) -> anyhow::Result<ApplyReport> {

@@ -86,10 +86,11 @@ pub async fn apply(rooms: &Rooms, caller: &Caller, request: ApplyRequest) -> Res
     if !report.errors.is_empty() {
         return Err(ApplyError::Invalid(report.errors.iter().map(ToString::to_string).collect()));
     }
-    if !report.message_deletions.is_empty() && !request.allow_message_deletion {
+    let can_delete = !report.message_deletions.is_empty();
+    if can_delete && !request.allow_message_deletion {
         return Err(ApplyError::Unconfirmed(report.message_deletions));
     }
-    let committed = Box::pin(planner.plan.commit(rooms, caller)).await;
+    let committed = Box::pin(planner.plan.commit(rooms, caller, can_delete)).await;
     committed.map_err(|rejection| ApplyError::Interrupted { reason: rejection.message })?;
     Ok(ApplyReport { applied: true, ..report })
 }
@@ -123,7 +124,7 @@ async fn plan_all(planner: &mut Planner<'_>, manifest: &Manifest) -> ApplyReport
         }
         // A queue that leaves this policy follows another one, even if a later entry relaxes that other policy.
         if entry.kind == EntryKind::Policy && entry.current.is_some() && planner.plan.steps.len() > steps {
-            deletions.compare(&planner.original, planner.draft.image());
+            deletions.compare(&planner.baseline, planner.draft.image());
         }
         tokio::task::yield_now().await;
     }
@@ -133,7 +134,7 @@ async fn plan_all(planner: &mut Planner<'_>, manifest: &Manifest) -> ApplyReport
     }
 
     let image = planner.draft.image();
-    deletions.compare(&planner.original, image);
+    deletions.compare(&planner.baseline, image);
     let mut after = inventory(image);
     security::mark_new_passwords(&planner.plan.security, &mut after);
     let mut changes = after.changes_since(&before);
@@ -158,9 +159,9 @@ async fn plan_entry(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), 
         EntryKind::Grant => security::plan_grant(planner, entry),
         EntryKind::Acl => security::plan_acl(planner, entry),
         EntryKind::Exchange => topology::plan_exchange(planner, entry),
-        EntryKind::Queue => topology::plan_queue(planner, entry),
+        EntryKind::Queue => Box::pin(topology::plan_queue(planner, entry)).await,
         EntryKind::Stream | EntryKind::Bucket => Box::pin(streams::plan_stream(planner, entry)).await,
-        EntryKind::RedisStream => streams::plan_redis_stream(planner, entry),
+        EntryKind::RedisStream => Box::pin(streams::plan_redis_stream(planner, entry)).await,
         EntryKind::Binding => topology::plan_binding(planner, entry),
         EntryKind::Policy => topology::plan_policy(planner, entry),
     }

@@ -11,27 +11,45 @@ use crate::output::warn;
 use crate::queue::absent::listed;
 
 #[derive(Deserialize)]
-struct Topic {
-    name: String,
+pub struct Topic {
+    pub name: String,
+}
+
+/// The users and topics that a deny ACL can match.
+pub struct Known {
+    pub users: Vec<UserReport>,
+    pub topics: Vec<Topic>,
+}
+
+impl Known {
+    /// `None` if no ACL denies anything. Also `None`, after a warning, if the lists cannot be read.
+    pub async fn fetch(address: &str, acls: &[AclEntry]) -> Option<Self> {
+        if !acls.iter().any(|acl| acl.deny) {
+            return None;
+        }
+        let users = listed::<UserReport>(address, "/v1/users").await;
+        let topics = listed::<Topic>(address, "/v1/topics").await;
+        if users.is_none() || topics.is_none() {
+            warn("cannot check that the user and the topic exist: verify the ACL with `flotilla acl check`");
+        }
+        Some(Self { users: users?, topics: topics? })
+    }
 }
 
 /// Prints each warning once.
 pub async fn warn_of(address: &str, acls: &[AclEntry]) {
-    let mut warnings: BTreeSet<String> = acls.iter().filter_map(misread_name).collect();
-
-    if acls.iter().any(|acl| acl.deny) {
-        let users = listed::<UserReport>(address, "/v1/users").await;
-        let topics = listed::<Topic>(address, "/v1/topics").await;
-        if let Some((users, topics)) = users.zip(topics) {
-            for acl in acls.iter().filter(|acl| acl.deny) {
-                warnings.extend(unaffected_user(acl, &users));
-                warnings.extend(absent_topic(acl, &topics));
-            }
-        } else {
-            warn("cannot check that the user and the topic exist: verify the ACL with `flotilla acl check`");
-        }
-    }
+    let known = Known::fetch(address, acls).await;
+    let warnings: BTreeSet<String> = acls.iter().flat_map(|acl| warnings_of(acl, known.as_ref())).collect();
     warnings.into_iter().for_each(warn);
+}
+
+pub fn warnings_of(acl: &AclEntry, known: Option<&Known>) -> Vec<String> {
+    let mut warnings: Vec<String> = misread_name(acl).into_iter().collect();
+    if let Some(known) = known.filter(|_| acl.deny) {
+        warnings.extend(unaffected_user(acl, &known.users));
+        warnings.extend(absent_topic(acl, &known.topics));
+    }
+    warnings
 }
 
 fn is_wildcard(acl: &AclEntry) -> bool {
@@ -39,7 +57,7 @@ fn is_wildcard(acl: &AclEntry) -> bool {
 }
 
 /// A name that was probably meant as a pattern or a list. Group ids and Redis keys may contain any character.
-pub fn misread_name(acl: &AclEntry) -> Option<String> {
+fn misread_name(acl: &AclEntry) -> Option<String> {
     let AclEntry { kind, name, .. } = acl;
     if is_wildcard(acl) || !matches!(kind, Kind::Topic | Kind::Group | Kind::TransactionalId) {
         return None;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use model::NodeId;
 use model::config::RECLAIM_HISTORY;
-use model::controller::quotas::{QUOTA_UNIT, QuotaEntity, QuotaKey};
-use model::controller::topology::{Arguments, Overflow, Queue};
+use model::controller::quotas::{DiskTenants, QUOTA_UNIT, QuotaKey};
+use model::controller::topology::{Arguments, Overflow, Queue, SubjectStream};
 use model::controller::{Image, Topic};
-use model::stream::{Discard, RetentionPolicy, StreamLimits};
+use model::stream::{Discard, RetentionPolicy};
 
 use crate::base::Policies;
 
@@ -28,6 +28,7 @@ impl Deletions {
     }
 
     pub fn compare(&mut self, old: &Image, new: &Image) {
+        self.compare_exchanges(old, new);
         let lowered_quotas = lowered_disk_quotas(old, new);
         for topic in old.visible_topics().filter(|topic| !topic.is_internal()) {
             let mut findings = self.retention_findings(old, new, topic, None);
@@ -37,10 +38,7 @@ impl Deletions {
             let queue = old.queue_of_topic(topic.id);
             if let Some(queue) = queue {
                 findings.extend(self.delivery_findings(old, new, queue));
-                let has_less_disk = lowered_quotas.iter().any(|entity| {
-                    entity.vhost.as_ref() == Some(&queue.vhost)
-                        || entity.topic_prefix.as_deref().is_some_and(|prefix| topic.name.starts_with(prefix))
-                });
+                let has_less_disk = !lowered_quotas.of_topic(old, topic).is_empty();
                 findings.push((has_less_disk && !queue.is_stream(), "a lower disk quota can delete its history"));
             }
 
@@ -53,13 +51,36 @@ impl Deletions {
         }
     }
 
+    /// Only one policy applies to an exchange, so a policy that was meant for queues can displace an alternate.
+    fn compare_exchanges(&mut self, old: &Image, new: &Image) {
+        const REASON: &str = "unroutable messages lose their alternate exchange";
+        for (vhost, contents) in &old.topology.vhosts {
+            for exchange in contents.exchanges.values().filter(|exchange| exchange.spec.alternate.is_none()) {
+                let alternate = |policies: &Policies, image: &Image| {
+                    let (_, policy) = policies.of_exchange(&image.topology, vhost, &exchange.name)?;
+                    policy.alternate().map(str::to_owned)
+                };
+                let before = alternate(&self.old_policies, old);
+                if before.is_some() && before != alternate(&self.new_policies, new) {
+                    self.sentences.insert(format!("exchange '{}' in vhost '{vhost}': {REASON}", exchange.name));
+                }
+            }
+        }
+    }
+
     fn retention_findings(&self, old: &Image, new: &Image, topic: &Topic, node: Option<NodeId>) -> Vec<Finding> {
         let Some(changed) = new.topic_by_id(topic.id) else { return Vec::new() };
         let before = self.old_policies.retention(old, topic, node);
         let after = self.new_policies.retention(new, changed, node);
-        let compacts_more = new.compaction(changed, node).is_some_and(|after| {
-            old.compaction(topic, node)
-                .is_none_or(|before| after.lag_ms_min < before.lag_ms_min || after.tombstone_ms < before.tombstone_ms)
+        // Queues and streams are never compacted.
+        let compaction = new.compaction(changed, node).filter(|_| old.queue_of_topic(topic.id).is_none());
+        let compacts_more = compaction.is_some_and(|after| {
+            old.compaction(topic, node).is_none_or(|before| {
+                after.lag_ms_min < before.lag_ms_min
+                    || after.lag_ms_max < before.lag_ms_max
+                    || after.dirty_ratio_min < before.dirty_ratio_min
+                    || after.tombstone_ms < before.tombstone_ms
+            })
         });
         let is_shorter = is_lowered(before.ms, after.ms) || is_lowered(before.topic_ms, after.topic_ms);
         vec![
@@ -72,7 +93,7 @@ impl Deletions {
     fn delivery_findings(&self, old: &Image, new: &Image, queue: &Queue) -> Vec<Finding> {
         if queue.is_stream() {
             let both = old.subject_stream(queue).zip(new.subject_stream(queue));
-            return both.map(|(before, after)| stream_findings(&before.limits, &after.limits)).unwrap_or_default();
+            return both.map(|(before, after)| stream_findings(before, after)).unwrap_or_default();
         }
         let before = self.old_policies.rules(old, queue).arguments;
         let mut findings = queue_findings(&before, &self.new_policies.rules(new, queue).arguments);
@@ -82,7 +103,7 @@ impl Deletions {
     }
 }
 
-fn lowered_disk_quotas<'a>(old: &Image, new: &'a Image) -> Vec<&'a QuotaEntity> {
+fn lowered_disk_quotas(old: &Image, new: &Image) -> DiskTenants {
     let mut lowered = Vec::new();
     for (entity, bytes) in new.quotas().disk_limits() {
         let before = old.quotas().get(entity, QuotaKey::MaxDiskBytes).map(|thousandths| thousandths / QUOTA_UNIT);
@@ -90,7 +111,7 @@ fn lowered_disk_quotas<'a>(old: &Image, new: &'a Image) -> Vec<&'a QuotaEntity> 
             lowered.push(entity);
         }
     }
-    lowered
+    DiskTenants::new(lowered)
 }
 
 fn queue_findings(old: &Arguments, new: &Arguments) -> Vec<Finding> {
@@ -110,7 +131,9 @@ fn queue_findings(old: &Arguments, new: &Arguments) -> Vec<Finding> {
     ]
 }
 
-fn stream_findings(old: &StreamLimits, new: &StreamLimits) -> Vec<Finding> {
+fn stream_findings(before: &SubjectStream, after: &SubjectStream) -> Vec<Finding> {
+    let loses_subject = before.subjects.iter().any(|subject| !after.subjects.contains(subject));
+    let (old, new) = (&before.limits, &after.limits);
     let discards_more = matches!(
         (old.discard, new.discard),
         (Discard::New | Discard::NewPerKey, Discard::Old) | (Discard::NewPerKey, Discard::New)
@@ -121,6 +144,8 @@ fn stream_findings(old: &StreamLimits, new: &StreamLimits) -> Vec<Finding> {
         (is_lowered(old.messages, new.messages), "max_msgs is lower"),
         (is_lowered(old.bytes, new.bytes), "max_bytes is lower"),
         (is_lowered(old.per_key, new.per_key), "fewer messages are kept for each subject or key"),
+        (loses_subject, "one of its subjects is removed or replaced"),
+        (old.marker_ttl_ms.is_some() && is_lowered(old.marker_ttl_ms, new.marker_ttl_ms), "markers expire sooner"),
         (discards_more, "old messages are discarded at a limit"),
         (needs_interest, "messages are kept only while a consumer needs them"),
     ]

@@ -15,8 +15,7 @@ const JETSTREAM_KEYS: &str = "description subjects retention max_msgs max_bytes 
     discard_new_per_subject duplicate_window allow_msg_ttl subject_delete_marker_ttl allow_direct allow_rollup_hdrs \
     deny_delete deny_purge no_ack sealed storage num_replicas compression placement metadata topic_configs";
 
-/// Entries are applied in the order of these variants. Policies come last, so that a new limit finds its dead-letter
-/// exchange and that exchange's bindings in place.
+/// Entries are validated and exported in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EntryKind {

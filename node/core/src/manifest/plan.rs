@@ -1,8 +1,11 @@
 //! Proposes the commands of a validated manifest, in an order that is safe to interrupt.
 //!
+//! Deny ACLs come first, so nothing that the manifest creates is ever without them. Configs, stream limits and quotas
+//! can restrict too, so they precede the one command that changes users, grants and allow ACLs. That command precedes
+//! the bindings, subjects and policies that could route messages to a user who is about to lose access.
+//!
 //! The configs of the cluster and of existing topics change in one command, so no topic briefly inherits a retention
-//! that the manifest overrides. Users, grants and ACLs also change in one command. It follows the quotas, and precedes
-//! the bindings that could route messages to a user who is about to lose access.
+//! that the manifest overrides.
 
 use futures::stream::{self, StreamExt};
 use model::TopicId;
@@ -33,6 +36,8 @@ pub struct Plan {
     pub configs: Vec<IncrementalChange>,
     pub quotas: Vec<QuotaChange>,
     pub security: Vec<SecurityChange>,
+    /// Updates of existing streams, without changes of their subjects.
+    pub stream_limits: Vec<Step>,
     /// Sorted by kind.
     pub steps: Vec<Step>,
     /// For the topics of new queues and streams, whose names the controller chooses.
@@ -46,20 +51,30 @@ pub struct Step {
 }
 
 impl Plan {
-    pub async fn commit(mut self, rooms: &Rooms, caller: &Caller) -> Result<(), Rejection> {
-        let (early, late) = self.steps.split_at(self.steps.partition_point(|step| step.kind < EntryKind::Quota));
+    /// Policies normally precede new queues, which then never follow an outdated policy. If the manifest can delete
+    /// messages, they come last instead, so that a lower limit finds its dead-letter route in place.
+    pub async fn commit(mut self, rooms: &Rooms, caller: &Caller, can_delete: bool) -> Result<(), Rejection> {
+        let mut policies = self.take_steps_from(EntryKind::Policy);
+        let mut routes = self.take_steps_from(EntryKind::Binding);
+        let declarations = self.take_steps_from(EntryKind::Exchange);
+        if can_delete {
+            routes.append(&mut policies);
+        }
+        self.security.sort_by_key(security_order);
+        let (denies, permissions): (Vec<_>, Vec<_>) = self.security.into_iter().partition(is_deny);
+
+        commit_security(rooms, caller, denies).await?;
         commit_configs(rooms, caller, self.configs).await?;
-        commit_steps(rooms, caller, early).await?;
+        commit_steps(rooms, caller, &self.stream_limits).await?;
+        commit_steps(rooms, caller, &self.steps).await?;
         if !self.quotas.is_empty() {
             for result in Box::pin(rooms.cluster.change_quotas(caller, self.quotas, false)).await? {
                 result?;
             }
         }
-        if !self.security.is_empty() {
-            self.security.sort_by_key(security_order);
-            Box::pin(rooms.cluster.secure_all(caller, self.security)).await?;
-        }
-        commit_steps(rooms, caller, late).await?;
+        commit_security(rooms, caller, permissions).await?;
+        commit_steps(rooms, caller, &policies).await?;
+        commit_steps(rooms, caller, &declarations).await?;
 
         let image = rooms.image();
         let mut changes = Vec::new();
@@ -69,20 +84,36 @@ impl Plan {
             changes.push(IncrementalChange { resource: ConfigResource::Topic(topic.name.clone()), ops });
         }
         commit_configs(rooms, caller, changes).await?;
+        commit_steps(rooms, caller, &routes).await?;
         rooms.cluster.spread(rooms.image().version).await;
         Ok(())
     }
+
+    fn take_steps_from(&mut self, kind: EntryKind) -> Vec<Step> {
+        let first = self.steps.partition_point(|step| step.kind < kind);
+        self.steps.split_off(first)
+    }
 }
 
-/// Restrictions come first, in case a concurrent change leaves no room for all rules. A grant for an exchange restricts
-/// routing keys, and needs its user.
+fn is_deny(change: &SecurityChange) -> bool {
+    matches!(change, SecurityChange::AddAcl(acl) | SecurityChange::AddStreamsAcl(acl) if acl.is_deny)
+}
+
+/// A grant for an exchange restricts routing keys, so it comes first in case a concurrent change leaves no room for
+/// all rules. It needs its user.
 fn security_order(change: &SecurityChange) -> u8 {
     match change {
-        SecurityChange::AddAcl(acl) | SecurityChange::AddStreamsAcl(acl) if acl.is_deny => 0,
-        SecurityChange::PutUser(_) => 1,
-        SecurityChange::PutGrant(grant) if grant.place.exchange.is_some() => 2,
-        _ => 3,
+        SecurityChange::PutUser(_) => 0,
+        SecurityChange::PutGrant(grant) if grant.place.exchange.is_some() => 1,
+        _ => 2,
     }
+}
+
+async fn commit_security(rooms: &Rooms, caller: &Caller, changes: Vec<SecurityChange>) -> Result<(), Rejection> {
+    if !changes.is_empty() {
+        Box::pin(rooms.cluster.secure_all(caller, changes)).await?;
+    }
+    Ok(())
 }
 
 async fn commit_configs(rooms: &Rooms, caller: &Caller, changes: Vec<IncrementalChange>) -> Result<(), Rejection> {

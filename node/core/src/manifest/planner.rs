@@ -19,6 +19,8 @@ pub struct Planner<'a> {
     pub intake: ConfigIntake,
     /// The image before the first entry.
     pub original: Image,
+    /// Message deletion is judged against this image: the original, with the first topic configs of unused logs.
+    pub baseline: Image,
     pub draft: Draft,
     pub plan: Plan,
     pub warnings: Vec<EntryMessage>,
@@ -34,6 +36,7 @@ impl<'a> Planner<'a> {
             caller,
             intake,
             original: draft.image().clone(),
+            baseline: draft.image().clone(),
             draft,
             plan: Plan::default(),
             warnings: Vec::new(),

@@ -1,6 +1,6 @@
 //! The entries for JetStream streams, buckets and Redis streams. A bucket is a JetStream stream with other defaults.
 
-use model::controller::topology::{BUCKET_PREFIX, LogKind, PutStream, TopologyChange};
+use model::controller::topology::{BUCKET_PREFIX, LogKind, PutStream, Queue, SubjectStream, TopologyChange};
 use model::controller::{Command, Image, TopologyCommand};
 use model::named::Named;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::entry::{Entry, Rejection, merge, plain_text, typed};
 use super::format::{EntryFields, EntryKind};
 use super::inventory::Inventory;
-use super::plan::bound_stream;
+use super::plan::{Step, bound_stream};
 use super::planner::Planner;
 use super::report::EntryChange;
 use super::topics::{log_configs, plan_log_configs};
@@ -103,11 +103,11 @@ fn shown(kind: EntryKind, config: &Value) -> EntryFields {
     fields
 }
 
-pub fn plan_redis_stream(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
+pub async fn plan_redis_stream(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
     let name: String = entry.required("name")?;
     let stream = StreamDeclaration { vhost: entry.vhost()?, name: name.clone(), rules: None };
     planner.declare(entry, Declaration::Stream(stream))?;
-    plan_log_configs(planner, entry, &name)
+    plan_log_configs(planner, entry, &name).await
 }
 
 pub async fn plan_stream(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
@@ -131,7 +131,7 @@ pub async fn plan_stream(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result
         let rules = Some(StreamConfig { config, created_ms, has_declined_direct: false }.rules()?);
         planner.declare(entry, Declaration::Stream(StreamDeclaration { vhost, name: name.clone(), rules }))?;
     }
-    plan_log_configs(planner, entry, &name)
+    plan_log_configs(planner, entry, &name).await
 }
 
 async fn plan_update(planner: &mut Planner<'_>, entry: &Entry<'_>, known: &BoundStream) -> Result<(), Rejection> {
@@ -149,13 +149,31 @@ async fn plan_update(planner: &mut Planner<'_>, entry: &Entry<'_>, known: &Bound
     }
 
     config.check_update(&current.config)?;
-    let mut stream = StreamConfig { config, ..current }.rules()?;
-    stream.limits.version = known.rules.limits.version + 1;
-    stream.check_patterns().map_err(|reason| Rejection::of_key("subjects", reason))?;
-    Box::pin(check_indexing(planner.rooms.queues.delivery(), known, &stream)).await?;
+    let mut version = known.rules.limits.version;
 
+    // Restrictions such as deny_purge must precede the manifest's grants, and new subjects must follow them.
+    let mut limited = StreamConfig { config: config.clone(), ..current };
+    limited.config.subjects.clone_from(&current.config.subjects);
+    if limited.config != current.config {
+        version += 1;
+        let stream = limited.rules()?;
+        Box::pin(check_indexing(planner.rooms.queues.delivery(), known, &stream)).await?;
+        let command = put_stream(queue, stream, version);
+        planner.try_command(command.clone())?;
+        planner.plan.stream_limits.push(Step { kind: entry.kind, label: entry.label(), command });
+    }
+    if config.subjects != current.config.subjects {
+        let stream = StreamConfig { config, ..current }.rules()?;
+        stream.check_patterns().map_err(|reason| Rejection::of_key("subjects", reason))?;
+        planner.add_step(entry, put_stream(queue, stream, version + 1))?;
+    }
+    Ok(())
+}
+
+fn put_stream(queue: &Queue, mut stream: SubjectStream, version: u64) -> Command {
+    stream.limits.version = version;
     let change = TopologyChange::PutStream(Named(PutStream { name: queue.name.clone(), topic: queue.topic, stream }));
-    planner.add_step(entry, Command::Topology(Box::new(TopologyCommand { vhost: queue.vhost.clone(), change })))
+    Command::Topology(Box::new(TopologyCommand { vhost: queue.vhost.clone(), change }))
 }
 
 /// Sets the entry's keys in `config`, which is a JSON object.

@@ -14,10 +14,13 @@ use serde_json::{Value, json};
 use super::entry::{Entry, Rejection, flatten};
 use super::format::{EntryFields, EntryKind};
 use super::inventory::Inventory;
-use super::plan::alter_configs;
+use super::plan::{accepted, alter_configs};
 use super::planner::Planner;
+use crate::access::Permit;
 use crate::cluster::{random_topic_id, two_replicas_warning, unknown_setting};
 use crate::config::units::{Unit, kafka_setting};
+use crate::delivery::StreamHandle;
+use crate::rooms::Rooms;
 
 pub fn describe(image: &Image, inventory: &mut Inventory) {
     let mut configs = image.settings.cluster.clone();
@@ -117,7 +120,7 @@ pub fn plan_topic(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Re
 }
 
 /// Plans the `topic_configs` of the queue or stream `name`, which the draft already has.
-pub fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name: &str) -> Result<(), Rejection> {
+pub async fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name: &str) -> Result<(), Rejection> {
     const KEY: &str = "topic_configs";
     if !entry.given.contains_key(KEY) {
         return Ok(());
@@ -127,12 +130,28 @@ pub fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name: &str
     let topic = queue.filter(|queue| queue.made_topic).and_then(|queue| image.topic_by_id(queue.topic)).cloned();
     let topic = topic.ok_or_else(|| Rejection::of_key(KEY, "the topic is older than the queue: use a topic entry"))?;
 
-    match try_configs(planner, entry, KEY, ConfigResource::Topic(topic.name.clone()))? {
-        Some(change) if entry.current.is_some() => planner.plan.configs.push(change),
-        Some(change) => planner.plan.new_log_configs.push((topic.id, change.ops)),
-        None => {}
+    let Some(change) = try_configs(planner, entry, KEY, ConfigResource::Topic(topic.name.clone()))? else {
+        return Ok(());
+    };
+    if planner.original.topic_by_id(topic.id).is_none() {
+        planner.plan.new_log_configs.push((topic.id, change.ops));
+        return Ok(());
     }
+    if Box::pin(is_unused(planner.rooms, &planner.original, &topic)).await {
+        accepted(alter_configs(vec![change.clone()]).try_on(&mut planner.baseline))?;
+    }
+    planner.plan.configs.push(change);
     Ok(())
+}
+
+/// Whether a queue or stream has no topic configs and has never had a message, as after an interrupted run.
+async fn is_unused(rooms: &Rooms, image: &Image, topic: &Topic) -> bool {
+    let Some(queue) = image.queue_of_topic(topic.id) else { return false };
+    if !log_configs(image, queue).is_empty() {
+        return false;
+    }
+    let permit = Permit::node(StreamHandle::from_queue(queue.clone()));
+    rooms.queues.delivery().streams().describe(&permit).await.is_ok_and(|view| view.next == 0)
 }
 
 /// Sets the configs of `table` in the draft. Returns those that change.

@@ -108,7 +108,7 @@ pub fn plan_exchange(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(),
     planner.declare(entry, Declaration::Exchange(exchange))
 }
 
-pub fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
+pub async fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
     let vhost = entry.vhost()?;
     let name: String = entry.required("name")?;
     let queue = QueueDeclaration {
@@ -124,11 +124,18 @@ pub fn plan_queue(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Re
         if !is_amqp(queue) {
             return Err(Rejection::of_key("name", format!("'{name}' is a {}, not a queue", queue.kind())));
         }
+        // A client may declare an existing queue without a type as any type, which has no effect.
+        let current = queue.spec.arguments.queue_type.as_deref().unwrap_or("classic");
+        let wanted = entry.given.get("arguments").and_then(|arguments| arguments["x-queue-type"].as_str());
+        if entry.current.is_some() && wanted.is_some_and(|wanted| wanted != current && wanted != "undefined") {
+            let reason = format!("the queue has the type {current}, which cannot change");
+            return Err(Rejection::of_key("arguments.x-queue-type", reason));
+        }
         if queue.is_stream_in_name_only() {
             planner.warnings.push(entry.message(None, STREAM_IN_NAME_ONLY));
         }
     }
-    plan_log_configs(planner, entry, &name)
+    plan_log_configs(planner, entry, &name).await
 }
 
 pub fn plan_binding(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
