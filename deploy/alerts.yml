@@ -258,6 +258,13 @@ groups:
         annotations:
           summary: "Consumer group {{ $labels.group }} has unread records but no members. Start its consumers, or delete the group if it is no longer needed."
           runbook: docs/runbook.md#a-group-falls-behind
+      - alert: GroupLostRecords
+        expr: max by (cluster_id, group, topic) (max_over_time(flotilla_consumer_group_lost_records[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
+        for: 0m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Retention has deleted {{ $value }} records from {{ $labels.topic }} before consumer group {{ $labels.group }} committed them. Add consumers, or increase the retention."
+          runbook: docs/runbook.md#a-cursor-loses-messages
       - alert: CursorLostMessages
         expr: sum by (cluster_id, cursor, topic) (increase(flotilla_cursor_lost_total[10m]) * on (job, instance) group_left (cluster_id) flotilla:node) > 0
         for: 0m

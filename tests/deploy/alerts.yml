@@ -477,6 +477,18 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{cluster_id="a", cursor="c", topic="t"}', value: 1 }]
 
+  - name: a group loses records, and the alert outlasts its next commit
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_consumer_group_lost_records{job="pods", instance="a1", group="g", topic="t"}', values: _ _ 3 stale }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="GroupLostRecords", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id, group, topic) (ALERTS{alertname="GroupLostRecords", alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{ labels: '{cluster_id="a", group="g", topic="t"}', value: 1 }]
+      - { expr: 'ALERTS{alertname="GroupLostRecords", alertstate="firing"}', eval_time: 14m, exp_samples: [] }
+
   - name: a message dies, and the alert clears
     interval: 1m
     input_series:

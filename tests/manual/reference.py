@@ -23,6 +23,7 @@ RARE_METRICS = {
     "archive_age_seconds": ("gauge", []),
     "connections_failed": ("counter", ["listener"]),
     "connections_refused": ("counter", ["listener"]),
+    "consumer_group_lost_records": ("gauge", ["group", "topic"]),
     "long_transaction_seconds": ("gauge", ["transactional_id", "topic"]),
     "oldest_transaction_seconds": ("gauge", ["topic"]),
     "open_transactions": ("gauge", ["topic"]),

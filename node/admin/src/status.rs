@@ -50,13 +50,14 @@ pub async fn metrics(State(rooms): State<Rooms>) -> Response {
     rooms.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
     rooms.access.show_days_left();
     refresh_rafts(&rooms);
-    let ((), groups, logs) = tokio::join!(
+    let ((), coordinated, logs) = tokio::join!(
         Box::pin(rooms.monitor.show_health()),
         rooms.groups.groups_coordinated_here(),
         rooms.queues.delivery().reports().reports_here(ReportDepth::Ages)
     );
-    rooms.monitor.show_consumers(&groups, &logs);
-    refresh_lags(&rooms, groups);
+    Box::pin(rooms.monitor.show_group_losses(&coordinated)).await;
+    rooms.monitor.show_consumers(&coordinated.groups, &logs);
+    refresh_lags(&rooms, coordinated.groups);
     refresh_cursors(&rooms, logs.cursors);
     refresh_queues(&rooms);
     let kind = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];

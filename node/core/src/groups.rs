@@ -45,7 +45,7 @@ pub use crate::rpc::transactions::{
     PartitionTransactions, TransactionFilter, TransactionKey, TransactionPartition, TransactionReport,
 };
 pub use coordinator::subscriptions::compile as compile_pattern;
-pub use lag::ShownGroup;
+pub use lag::{CoordinatedGroups, ShownGroup};
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 pub use share_members::{ShareGroupError, ShareHeartbeat};
 pub use transactions::{InitProducer, NotAborted, ProducerCall, TransactionError, TransactionalProduce};

@@ -81,6 +81,13 @@ pub struct ConsumerGroupLabel {
     pub group: String,
 }
 
+/// Label: one topic that a consumer group reads.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct GroupTopicLabel {
+    pub group: String,
+    pub topic: String,
+}
+
 /// Label: one partition that a consumer group reads.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct LagLabel {
@@ -336,6 +343,7 @@ pub struct Lags {
     pub records: Family<LagLabel, Gauge>,
     /// The age of the next record to read.
     pub seconds: Family<LagLabel, Gauge<f64, AtomicU64>>,
+    pub lost: Family<GroupTopicLabel, Gauge>,
     pub members: Family<ConsumerGroupLabel, Gauge>,
     pub cursors: Cursors,
     /// All kinds of consumer, queues too.
@@ -357,6 +365,11 @@ impl Lags {
         );
         let seconds = "Consumer lag: age of the oldest unconsumed record in seconds, or 0 if there is none";
         registry.register("lag_seconds", seconds, self.seconds.clone());
+        registry.register(
+            "lost_records",
+            "Records after the committed offsets that retention has deleted; absent if there are none",
+            self.lost.clone(),
+        );
         registry.register("members", "Members of the consumer group", self.members.clone());
     }
 }

@@ -151,7 +151,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::Backup(id, step) => rooms.backups.answer(id, step.0).await?,
 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
-        Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await),
+        Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await.groups),
         Question::ConsumerGroup(id) => {
             Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(RemoteError::failed)?)
         }

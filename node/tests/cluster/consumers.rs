@@ -209,6 +209,9 @@ async fn a_kafka_group_loses_what_retention_deletes_until_its_offsets_move() {
     let partition = PartitionRef { topic: topic.id, index: PartitionIndex(0) };
     rooms.log.delete_records(Permit::node(partition), 2).await.unwrap();
     v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([0])).await;
+    let metrics = async || fetch(nodes[0].addresses().admin, "/metrics").await.2;
+    let series = r#"flotilla_consumer_group_lost_records{group="g",topic="t"}"#;
+    assert!(!metrics().await.contains(series), "a purge is not a loss");
 
     // Retention proposes this entry.
     let log = rooms.cluster.rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
@@ -216,7 +219,9 @@ async fn a_kafka_group_loses_what_retention_deletes_until_its_offsets_move() {
     v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([1])).await;
     let health = v1.until("/v1/health", |it| column(&it["findings"], "/kind") == json!(["lost_messages"])).await;
     assert_eq!(health["healthy"], true);
+    assert!(metrics().await.contains(&format!("{series} 1\n")));
 
     v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "3" })).await;
     v1.until("/v1/health", |health| health["findings"] == json!([])).await;
+    assert!(!metrics().await.contains(series));
 }

@@ -48,6 +48,15 @@ pub(crate) struct ActiveMember {
 struct Report {
     group: ConsumerGroup,
     rows: Vec<Row>,
+    /// Whether the start of a log has passed the group's committed offset.
+    is_overtaken: bool,
+}
+
+/// The groups that one node coordinates.
+pub struct CoordinatedGroups {
+    pub groups: Vec<ConsumerGroup>,
+    /// Whether retention or a purge has passed a committed offset of a group that is not a share group.
+    pub has_overtaken: bool,
 }
 
 /// A consumer group, as the admin API and the command line show it.
@@ -130,12 +139,13 @@ impl Groups {
     }
 
     /// The groups that this node coordinates.
-    pub async fn groups_coordinated_here(&self) -> Vec<ConsumerGroup> {
+    pub async fn groups_coordinated_here(&self) -> CoordinatedGroups {
         let mut groups = self.reports_here();
         self.look_up(&mut groups, |row| row.committed).await;
         let mut lags = self.0.lags.lock();
         *lags = grow(&mut groups, &lags);
-        groups.into_iter().map(|report| report.group).collect()
+        let has_overtaken = groups.iter().any(|report| report.is_overtaken && !report.group.is_share());
+        CoordinatedGroups { groups: groups.into_iter().map(|report| report.group).collect(), has_overtaken }
     }
 
     /// The groups that this node coordinates, with lags in records only. No leader reads its log for that, so
@@ -240,7 +250,7 @@ impl Groups {
         let share_lags = self.share_lags(logs).await;
 
         let mut wanted = Vec::new();
-        for (index, Report { group, rows }) in groups.iter_mut().enumerate() {
+        for (index, Report { group, rows, .. }) in groups.iter_mut().enumerate() {
             for (row, (topic_partition, _)) in rows.iter().enumerate() {
                 let Some(log) = self.log_at(*topic_partition) else { continue };
                 let Some(leader) = self.leader(log).node else { continue };
@@ -288,7 +298,7 @@ impl Groups {
             lag: 0,
             partitions,
         };
-        Report { group, rows }
+        Report { group, rows, is_overtaken: false }
     }
 
     /// Queries the partitions' leaders and fills in the ends and lags.
@@ -306,9 +316,10 @@ impl Groups {
         let now_ms = self.clock.wall_ms();
         for (Wanted { row: (group, row), offset, counted, .. }, place) in join_all(asked).await.into_iter().flatten() {
             let Some(place) = place else { continue };
-            let group = &mut groups[*group].group;
+            let Report { group, is_overtaken, .. } = &mut groups[*group];
             let row = &mut group.partitions[*row];
             row.end = Some(place.end);
+            *is_overtaken |= row.committed.is_some_and(|committed| (0..place.log_start).contains(&committed));
             // Without a commit the whole log is unread: a consumer that fails on its first record must not look
             // healthy.
             let committed = row.committed.unwrap_or(0);
@@ -347,7 +358,7 @@ impl Groups {
 fn grow(groups: &mut [Report], before: &Samples) -> Samples {
     let mut lags = Samples::new();
     let now = Instant::now();
-    for Report { group, rows } in groups {
+    for Report { group, rows, .. } in groups {
         for (row, (topic_partition, _)) in group.partitions.iter_mut().zip(rows) {
             let Some(lag) = row.lag else { continue };
             let key = (group.group.clone(), *topic_partition);

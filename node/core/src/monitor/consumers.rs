@@ -15,8 +15,8 @@ use super::consumer::{ConsumerKind, ConsumerStatus};
 use super::lag::SLOW_MS;
 use crate::access::Caller;
 use crate::delivery::{LogReports, NamedCursorReport, QueueStats};
-use crate::groups::ConsumerGroup;
-use crate::metrics::{ConsumerLabel, ConsumerRow};
+use crate::groups::{ConsumerGroup, CoordinatedGroups};
+use crate::metrics::{ConsumerLabel, ConsumerRow, GroupTopicLabel};
 
 /// A queue, with its statistics if its leader answers.
 type AskedQueue = (Arc<Queue>, Option<QueueStats>);
@@ -79,6 +79,23 @@ impl Monitor {
             rows.entry(label).or_default().add(&row);
         }
         self.metrics().lags.consumers.show(rows, ephemeral, SLOW_MS as f64 / 1_000.0);
+    }
+
+    /// Updates the metric of the records that Kafka groups have lost. Only a log's leader can tell retention from a
+    /// purge, so the leaders are asked, but only while a deletion has passed a committed offset.
+    pub async fn show_group_losses(&self, coordinated: &CoordinatedGroups) {
+        let mut consumers = Vec::new();
+        if coordinated.has_overtaken {
+            let logs = self.queues.delivery().reports().gather_losses(&Caller::owner()).await;
+            consumers = self.rows(coordinated.groups.iter(), &[], &logs);
+        }
+
+        let metric = &self.metrics().lags.lost;
+        metric.clear();
+        for consumer in consumers.into_iter().filter(|consumer| consumer.kind == ConsumerKind::KafkaGroup) {
+            let (Some(log), Some(lost @ 1..)) = (consumer.log, consumer.lost) else { continue };
+            metric.get_or_create(&GroupTopicLabel { group: consumer.name, topic: log.topic }).set(lost.cast_signed());
+        }
     }
 
     /// This node's share, so that each consumer counts once in the cluster.
