@@ -119,7 +119,7 @@ fn findings_of_older_build(cluster: &Cluster) -> Vec<FindingView> {
         findings.push(Finding::NoController);
     }
     if cluster.leaderless > 0 {
-        findings.push(Finding::Leaderless { partitions: cluster.leaderless as u64 });
+        findings.push(Finding::Leaderless { partitions: cluster.leaderless as u64, pinning_groups: Vec::new() });
     }
     if cluster.founders_missing > 0 {
         findings.push(Finding::FoundersMissing { nodes: cluster.founders_missing as u64 });

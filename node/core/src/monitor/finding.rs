@@ -43,7 +43,12 @@ pub enum Finding {
     /// The controller has no leader.
     NoController,
     /// Some partitions have no leader.
-    Leaderless { partitions: u64 },
+    Leaderless {
+        partitions: u64,
+        /// The groups with `flotilla.pins=true` whose coordinator shard has no leader. Retention waits for them.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pinning_groups: Vec<String>,
+    },
     /// The disk of a node is nearly full. `advice` names its largest topics, and how to free space.
     DiskLow { node: u32, advice: String },
     /// A node sends no heartbeats.
@@ -215,7 +220,7 @@ impl Finding {
     /// How many nodes, links, partitions or topics have this finding.
     pub(super) fn count(&self) -> u64 {
         match self {
-            Self::Leaderless { partitions } | Self::UnderReplicated { partitions } => *partitions,
+            Self::Leaderless { partitions, .. } | Self::UnderReplicated { partitions } => *partitions,
             Self::FoundersMissing { nodes } => *nodes,
             Self::TwoReplicas { topics } | Self::OneReplica { topics } => topics.len() as u64,
             Self::RackHoldsMajority { controller, partitions, .. } => u64::from(*controller) + *partitions,
@@ -252,7 +257,7 @@ impl Finding {
                 format!("the controller quorum is lost: {} cannot be reached", missing.join(" and "))
             }
             Self::NoController => "the controller has no leader".to_owned(),
-            Self::Leaderless { partitions: count } => format!("{} no leader", partitions(*count)),
+            Self::Leaderless { partitions: count, .. } => format!("{} no leader", partitions(*count)),
             Self::DiskLow { node, .. } => format!("the disk of node {node} is nearly full"),
             Self::NodeDown { node } => format!("node {node} is down"),
             Self::NodeFailed { node, fault } => format!("node {node} has failed: {fault}"),
@@ -322,10 +327,7 @@ impl Finding {
             }
             Self::NoMajority { .. } => "Start the unreachable nodes, or fix the network. Until then, most writes fail.",
             Self::NoController => "Nothing can be created or deleted until a majority of the nodes elects a leader.",
-            Self::Leaderless { .. } => {
-                "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
-                 nodes that `flotilla topic describe` lists as their replicas."
-            }
+            Self::Leaderless { pinning_groups, .. } => return leaderless_advice(pinning_groups),
             Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } => advice,
             Self::NodeDown { .. } => "Start the node, or check the network. The node catches up automatically.",
             Self::NodeFailed { fault, .. } | Self::NodeSlow { fault, .. } => fault_advice(*fault),
@@ -379,6 +381,20 @@ impl Finding {
         };
         advice.to_owned()
     }
+}
+
+fn leaderless_advice(pinning_groups: &[String]) -> String {
+    let advice = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
+                  nodes that `flotilla topic describe` lists as their replicas.";
+    let groups = match pinning_groups {
+        [] => return advice.to_owned(),
+        [group] => format!("share group {group} has"),
+        [group, others @ ..] => format!("share group {group} and {} more have", others.len()),
+    };
+    format!(
+        "{advice} Until then, retention waits in topics with several partitions, and disks can fill up, because \
+         {groups} `flotilla.pins=true` and no coordinator."
+    )
 }
 
 fn disk_quota_reached(entity: &str, limit_bytes: u64) -> String {

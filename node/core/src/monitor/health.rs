@@ -156,7 +156,10 @@ impl Monitor {
             findings.push(Finding::NoController);
         }
         if let count @ 1.. = leaderless.iter().filter(|group| group.is_partition()).count() {
-            findings.push(Finding::Leaderless { partitions: count as u64 });
+            let image = self.image();
+            let is_offline = |group: &&str| self.groups.shard(group).is_some_and(|shard| leaderless.contains(&shard));
+            let pinning_groups = image.settings.pinning_groups().filter(is_offline).map(str::to_owned).collect();
+            findings.push(Finding::Leaderless { partitions: count as u64, pinning_groups });
         }
 
         self.judge_nodes(nodes, &mut findings);

@@ -76,6 +76,9 @@ async fn retention_waits_for_an_unavailable_coordinator_until_pins_are_disabled(
     sleep(RETENTION_DELAY).await;
     assert_eq!(log_start(&scene, SECOND), 0);
     assert_eq!(log_start(&scene, single), 1, "a topic with one partition needs no coordinator");
+    let findings = Box::pin(scene.rooms.monitor.health()).await;
+    let cause = "share group workers has `flotilla.pins=true` and no coordinator";
+    assert!(findings.iter().any(|finding| finding.advice().contains(cause)), "{findings:?}");
 
     scene.configure("flotilla.pins", "false").await;
     sleep(RETENTION_DELAY).await;
