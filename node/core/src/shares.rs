@@ -25,6 +25,7 @@
 //! Invariant: a group records a topic before it opens a cursor there, so a cursor that the group does not know can
 //! safely be closed.
 mod deletion;
+mod fates;
 mod fetch;
 mod offsets;
 mod opening;
@@ -116,6 +117,7 @@ struct Inner {
     queues: Queues,
     last_session: AtomicU64,
     last_sweep: sweep::LastSweep,
+    fates: fates::CursorFates,
     last_opening: Arc<tokio::sync::Mutex<unfetched::LastRound>>,
     /// By group, the fetches that get nothing for a reason which no client is told.
     stalls: LogLimit,
@@ -138,6 +140,7 @@ impl Shares {
             queues,
             last_session: AtomicU64::new(0),
             last_sweep: sweep::LastSweep::default(),
+            fates: fates::CursorFates::default(),
             last_opening: Arc::default(),
             stalls: LogLimit::default(),
         }))

@@ -6,6 +6,7 @@ use model::coordinator::Code;
 use model::coordinator::share::{ReadTopic, ShareChange, ShareSummary};
 use model::stream::{Leases, Rules, ShareRules, StreamRefusal};
 
+use super::fates::CursorKey;
 use super::{ShareError, Shares};
 use crate::access::{Permit, Read};
 use crate::base::{Error, PartitionRef};
@@ -83,6 +84,14 @@ impl Shares {
             }
         };
         let index = group.state.index;
+        if let Some(own) = known.as_ref().filter(|known| known.rules.group_index() == Some(index))
+            && !self.0.fates.try_resume(&CursorKey::of(cursor, own.generation))
+        {
+            // A replacement would keep the generation that the sweep is closing. The next attempt opens a new cursor.
+            let leftover = Permit::node(NamedCursor::clone(cursor));
+            Box::pin(self.delivery().consumers().close_generation(&leftover, own.generation)).await?;
+            return Err(ShareError::Cursor(StreamError::Refused(StreamRefusal::NoCursor)));
+        }
         match start {
             Start::Resume | Start::Unfetched
                 if known.as_ref().is_some_and(|known| known.rules.group_index() == Some(index)) =>

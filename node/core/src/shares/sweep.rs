@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::deletion::deleting;
+use super::fates::{CursorFate, CursorKey};
 use super::{Shares, in_time};
 use crate::access::Permit;
 use crate::base::PartitionRef;
@@ -34,6 +35,7 @@ struct LedCursor {
     cursor: NamedCursor,
     generation: u64,
     group_index: u64,
+    fate: Arc<CursorFate>,
 }
 
 impl LedCursor {
@@ -54,6 +56,7 @@ impl Shares {
         let is_full = recent.is_none();
         *last = Some((recent.map_or_else(Instant::now, |(at, _)| *at), image.settings.clone()));
 
+        self.0.fates.forget_finished();
         let cursors = self.led_cursors();
         let deletions = if is_full { self.led_deletions() } else { Vec::new() };
         if cursors.is_empty() && deletions.is_empty() {
@@ -78,7 +81,8 @@ impl Shares {
                     if let Some(group_index) = known.rules().group_index()
                         && let Ok(cursor) = self.cursor_in(known.name(), partition)
                     {
-                        let led = LedCursor { cursor, generation: which.generation, group_index };
+                        let fate = self.0.fates.examine(CursorKey::of(&cursor, which.generation));
+                        let led = LedCursor { cursor, generation: which.generation, group_index, fate };
                         all.entry(known.name().to_owned()).or_default().push(led);
                     }
                 }
@@ -112,7 +116,7 @@ impl Shares {
         let living = known.map(|known| known.state).filter(|state| !state.is_deleting);
         for led in cursors {
             let owns = |state: &ShareState| state.index == led.group_index && state.topic(led.topic()).is_some();
-            if !living.as_ref().is_some_and(owns) {
+            if !living.as_ref().is_some_and(owns) && led.fate.try_close() {
                 tracing::info!(
                     group,
                     topic = led.cursor.stream.name(),
