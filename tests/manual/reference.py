@@ -99,10 +99,10 @@ def metrics() -> str:
     source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files))  # joins continued strings
     registered = set(re.findall(r'\.register(?:_with_unit)?\(\s*"(\w+)"', source))
     # By name: the type, the labels and the meaning.
-    found = {
-        f"flotilla_{name}": (kind, labels, re.search(rf'"{name}",\s*"(.*?)"', source)[1])
-        for name, (kind, labels) in RARE_METRICS.items()
-    }
+    found = {}
+    for name, (kind, labels) in RARE_METRICS.items():
+        name_in_source = name.removeprefix("consumer_group_")  # a sub-registry adds this prefix
+        found[f"flotilla_{name}"] = (kind, labels, re.search(rf'"{name_in_source}",\s*"(.*?)"', source)[1])
 
     with dev_terminal() as session:
         status, output = session.type(USE)
