@@ -53,6 +53,8 @@ def use_example(host: str, ports: dict[str, int], ca: str | None = None, passwor
         url = f"nats://{host}:{ports['nats']}"
         async with await nats.connect(url, tls=tls, user=user, password=password, allow_reconnect=False) as client:
             bucket = await client.jetstream(timeout=30).key_value("sessions")
+            # Applications declare their buckets at every start.
+            await client.jetstream(timeout=30).create_key_value(bucket="sessions")
             await bucket.put("ann", b"in")
             assert (await bucket.get("ann")).value == b"in"
 

@@ -156,6 +156,18 @@ fn a_manifest_keeps_omitted_keys_and_deletes_messages_only_with_yes() {
 }
 
 #[test]
+fn only_a_default_duplicate_window_follows_the_ttl_in_a_manifest() {
+    let site = empty();
+    let bucket = |keys: &str| applied(&site, &format!("[[bucket]]; name = 'carts'; {keys}"), "--yes");
+    bucket("ttl = '1h'");
+    assert_has(&bucket("ttl = '10s'"), "duplicate_window: 2m -> 10s");
+    assert_has(&bucket("ttl = '1h'"), "duplicate_window: 10s -> 2m");
+
+    bucket("duplicate_window = '5s'");
+    assert!(!bucket("ttl = '10s'").contains("duplicate_window"));
+}
+
+#[test]
 fn a_manifest_sets_passwords_and_reports_further_permissions() {
     let site = empty();
     site.fails("apply all.toml");

@@ -137,7 +137,9 @@ pub async fn plan_stream(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result
 async fn plan_update(planner: &mut Planner<'_>, entry: &Entry<'_>, known: &BoundStream) -> Result<(), Rejection> {
     let queue = known.stream.queue();
     let current = StreamConfig::of(known);
-    let mut config = read_config(entry, json!(current.config))?.checked(&queue.name)?;
+    let mut base = current.config.clone();
+    base.limits.unset_default_window();
+    let mut config = read_config(entry, json!(base))?.checked(&queue.name)?;
     // A restored stream may have no subjects, and must not get the default subject.
     if !entry.given.contains_key("subjects") {
         config.subjects.clone_from(&current.config.subjects);

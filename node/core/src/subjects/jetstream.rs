@@ -139,6 +139,19 @@ pub fn sort_out(
     asked.copied()
 }
 
+impl Limits {
+    fn default_window(&self) -> i64 {
+        if self.max_age > 0 { self.max_age.min(WINDOW_NANOS) } else { WINDOW_NANOS }
+    }
+
+    /// Unsets a duplicate window that has its default value, so that it is derived from the maximum age again.
+    pub fn unset_default_window(&mut self) {
+        if self.duplicate_window == self.default_window() {
+            self.duplicate_window = 0;
+        }
+    }
+}
+
 impl StreamConfig {
     pub fn of(listening: &BoundStream) -> Self {
         let noted: Self = serde_json::from_str(&listening.rules.note).unwrap_or_default();
@@ -233,7 +246,7 @@ impl Config {
             limits.discard = Discarded::New;
         }
         if limits.duplicate_window == 0 {
-            limits.duplicate_window = if limits.max_age > 0 { limits.max_age.min(WINDOW_NANOS) } else { WINDOW_NANOS };
+            limits.duplicate_window = limits.default_window();
         }
         let counts = [&mut limits.max_msgs, &mut limits.max_bytes, &mut limits.max_msgs_per_subject];
         for limit in counts.into_iter().chain([&mut self.max_consumers, &mut self.max_msg_size]).filter(|it| **it <= 0)

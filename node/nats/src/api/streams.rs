@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::{StreamExt, stream};
-use model::controller::topology::SubjectStream;
+use model::controller::topology::{BUCKET_PREFIX, SubjectStream};
 use model::level::Level;
 use model::subject;
 use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
@@ -69,7 +69,12 @@ pub async fn create(client: &Client, name: &str, request: &[u8]) -> Result<Value
         }
         (Err(failure), _) => return Err(made.err().unwrap_or(failure).into()),
     };
-    if !StreamConfig::of(&client.session.listening(&stream)?).config.equals_but_for_ttls(&new.config) {
+    let mut known = StreamConfig::of(&client.session.listening(&stream)?).config;
+    // Manifests and most clients set `allow_direct` on a bucket. nats-py omits it, which allows direct gets too.
+    if name.starts_with(BUCKET_PREFIX) && !has_declined_direct {
+        known.allow_direct &= new.config.allow_direct;
+    }
+    if !known.equals_but_for_ttls(&new.config) {
         return Err(Failure::new(400, 10058, "stream name already in use with a different configuration"));
     }
 
