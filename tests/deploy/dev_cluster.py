@@ -11,6 +11,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from decimal import Decimal
 from pathlib import Path
 
 import nats
@@ -116,6 +117,16 @@ def delay(admin: str, **options) -> str:
     return json.loads(run(BINARY, "cluster", "config", "get", DELAY, "--admin", admin, "-o", "json", **options))["value"]
 
 
+def export_omits_a_binding_with_a_decimal(amqp_port: int, admin: str) -> None:
+    with pika.BlockingConnection(pika.ConnectionParameters(ALIAS, amqp_port)) as connection:
+        channel = connection.channel()
+        channel.queue_bind("invoices", "amq.headers", arguments={"price": Decimal("1.5")})
+        channel.queue_bind("invoices", "amq.headers", arguments={"currency": "EUR"})
+    exported = subprocess.run([BINARY, "export", "--admin", admin], capture_output=True, text=True, check=True)
+    assert "currency" in exported.stdout and "price" not in exported.stdout, exported
+    assert "is not exported" in exported.stderr, exported
+
+
 def applied() -> None:
     ports = ports_of(1)
     mapped = f"{LOCALHOST}:{ports['mapped']}"
@@ -132,6 +143,7 @@ def applied() -> None:
         forward(socket.create_server((LOCALHOST, ports["mapped"])), (ALIAS, ports["kafka"]))
         assert use_example(ALIAS, ports) == [mapped]
         assert delay(node["admin"]) == "0"
+        export_omits_a_binding_with_a_decimal(ports["amqp"], node["admin"])
         dev.stdin.write(b"restart 1\n")
         expect(dev, "restarted")
     fails("--secure", "created without --secure")

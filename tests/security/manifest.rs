@@ -188,7 +188,7 @@ fn a_manifest_sets_passwords_and_reports_further_permissions() {
     let with_password =
         |password: &str| printed(&feed(site.command("apply new.toml --user root").env("NEW", password), ""));
     assert_has(&with_password(""), "is empty");
-    assert_has(&with_password("another"), "password: [hidden]");
+    assert_has(&with_password("another\n"), "password: [hidden]");
     site.get(&Who::default().login("shop", "another"), "/v1/topics").expect(200);
     site.get(&Who::user("shop"), "/v1/topics").expect(401);
 

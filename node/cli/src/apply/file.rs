@@ -146,13 +146,14 @@ impl ManifestFile {
     fn password(&self, key: &str, source: &Value) -> anyhow::Result<String> {
         ensure!(matches!(key, "password_file" | "password_env"), "unknown key; use password_file or password_env");
         let source = source.as_str().context("expected a string")?;
-        let password = if key == "password_file" {
+        let text = if key == "password_file" {
             let directory = self.path.parent().unwrap_or(&self.path);
-            first_line(&read_text(&directory.join(source))?).to_owned()
+            read_text(&directory.join(source))?
         } else {
             std::env::var(source).map_err(|_| anyhow!("the variable {source} is not set, or is not valid UTF-8"))?
         };
+        let password = first_line(&text);
         ensure!(!password.is_empty(), "the password in {source} is empty");
-        Ok(password)
+        Ok(password.to_owned())
     }
 }

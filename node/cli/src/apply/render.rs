@@ -11,7 +11,7 @@ pub fn to_toml(manifest: &Manifest) -> String {
         for fields in entries {
             match section(*kind, fields) {
                 Ok(text) => sections.push(text),
-                Err(_) => warn(format!("{} is not exported: TOML cannot express a null argument", kind.label(fields))),
+                Err(_) => warn(format!("{} is not exported: TOML cannot express its arguments", kind.label(fields))),
             }
         }
     }

@@ -6,7 +6,7 @@ use model::controller::Image;
 use model::controller::topology::{
     AppliesTo, LogKind, Policy, Queue, RESERVED, SUBJECTS_EXCHANGE, Vhost, VhostMetadata,
 };
-use model::exchange::{Args, Destination};
+use model::exchange::{ArgValue, Args, Destination};
 use serde_json::json;
 
 use super::entry::{Entry, Rejection};
@@ -54,7 +54,8 @@ fn describe_vhost(image: &Image, vhost: &str, contents: &Vhost, inventory: &mut 
             Destination::Exchange(_) => false,
         };
         if !ends_with_client && image.subject_of(vhost, &binding).is_none() {
-            inventory.add(EntryKind::Binding, json!(BindingReport::of(vhost, binding)));
+            let arguments = values(&binding.arguments);
+            inventory.add(EntryKind::Binding, json!(BindingReport { arguments, ..BindingReport::of(vhost, binding) }));
         }
     }
     for (name, policy) in &contents.policies {
@@ -76,7 +77,15 @@ fn is_temporary(queue: &Queue) -> bool {
 }
 
 fn values(arguments: &Args) -> Values {
-    arguments.iter().map(|(name, value)| (name.clone(), Scalar::from(value))).collect()
+    arguments.iter().map(|(name, value)| (name.clone(), exact_value(value))).collect()
+}
+
+/// A timestamp, a decimal or binary data becomes null, because applying its text would declare a different argument.
+fn exact_value(value: &ArgValue) -> Scalar {
+    match Scalar::from(value) {
+        Scalar::Text(text) if ArgValue::text(&text) != *value => Scalar::Void,
+        exact => exact,
+    }
 }
 
 /// Clients may declare misspelled arguments. Those have no effect, and a manifest rejects them.
