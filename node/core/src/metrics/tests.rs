@@ -110,6 +110,7 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     let (group, topic) = ("g".to_owned(), "t".to_owned());
     let api = ApiLabel { protocol: "kafka", api: "Produce".into() };
     drop((metrics.requests.get_or_create(&api), metrics.request_errors.get_or_create(&api), metrics.traffic_of("t")));
+    drop(metrics.lags.lost.get_or_create(&GroupTopicLabel { group: group.clone(), topic: topic.clone() }));
     let label = LagLabel { group: group.clone(), topic, partition: 0 };
     drop((metrics.lags.records.get_or_create(&label), metrics.lags.seconds.get_or_create(&label)));
     drop(metrics.lags.members.get_or_create(&ConsumerGroupLabel { group }));
