@@ -95,7 +95,7 @@ async fn converse(stream: Stream, client: &Client, stop: &Stop) -> End {
             () = stop.stopped() => {}
             () = Input::new(client, reader.clone()).forward(sender) => {}
         }
-        let _only_here = client.has_left.set(());
+        _ = client.has_left.set(());
         std::future::pending().await
     };
     let running = async {

@@ -109,10 +109,19 @@ impl<'a> Input<'a> {
             }
             match answered {
                 Some(answered) if self.login_until.is_some() => drop(answered.await),
-                // If the client has left, the requests that it has sent still run, up to the first throttled one.
-                Some(answered) => _ = self.while_here(answered).await,
+                Some(answered) => self.wait_for_reply(answered).await,
                 None => {}
             }
+        }
+    }
+
+    /// If the client has left, the requests that it has sent still run, up to the first throttled one. They must wait
+    /// for this reply too, because a new name or login decides which quota applies to them.
+    async fn wait_for_reply(&mut self, mut answered: oneshot::Receiver<()>) {
+        if self.while_here(&mut answered).await.is_err() {
+            // Ends a blocked read, which would delay the reply forever.
+            _ = self.client.has_left.set(());
+            drop(answered.await);
         }
     }
 

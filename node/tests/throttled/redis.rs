@@ -77,3 +77,15 @@ async fn a_throttled_write_and_all_behind_it_are_dropped_when_the_client_leaves(
     }
     assert_eq!(run(&node, "XLEN jobs"), ":1\r\n+OK\r\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_quota_of_a_new_name_applies_after_the_client_has_left() {
+    let node = start_with_doors(Formats::OURS).await;
+    set(&node, slow(), "producer_byte_rate", Some(1.0)).await;
+    run(&node, &format!("CLIENT SETNAME slow;XADD jobs * n {}", "x".repeat(1_000)));
+
+    // Creating a stream takes long enough for the node to see the disconnect before it sets the name.
+    let socket = send(&node, "XADD other 1-1 n 1;CLIENT SETNAME slow;XADD jobs * n 2");
+    socket.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(replies(socket), "$3\r\n1-1\r\n+OK\r\n");
+}
