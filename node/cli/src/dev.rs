@@ -27,8 +27,9 @@ use node_core::telemetry;
 
 use super::output;
 
-pub use fleet::{Event, Fleet, Member, Order};
-pub use ports::owner as port_owner;
+pub use fleet::{Event, Fleet, Member, Order, tail as log_tail};
+pub use ports::{owner as port_owner, unused as unused_ports};
+pub use ready::opened as wait_for_node;
 
 const NODES_DEFAULT: u16 = 3;
 const NODES_MAX: u16 = 5;
