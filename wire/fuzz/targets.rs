@@ -211,6 +211,16 @@ fn resp_requests(bytes: &[u8], step: usize) -> (Vec<u8>, Option<resp::Error>) {
     (written, None)
 }
 
+/// Bytes as a NATS client receives them: a reply needs all of its bytes, and no others.
+pub fn nats_reply(mut bytes: &[u8]) {
+    use wire::nats::next_reply;
+    while let Ok(Some((reply, length))) = next_reply(bytes, 1 << 20) {
+        assert_eq!(next_reply(&bytes[..length], 1 << 20), Ok(Some((reply, length))));
+        assert_eq!(next_reply(&bytes[..length - 1], 1 << 20), Ok(None));
+        bytes = &bytes[length..];
+    }
+}
+
 /// Bytes as a NATS connection receives them: an operation needs all of its bytes, and its headers survive a new block.
 pub fn nats(mut bytes: &[u8]) {
     use wire::nats::{Headers, Next, Operation, fields, next};

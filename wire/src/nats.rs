@@ -4,6 +4,7 @@
 
 mod headers;
 mod operation;
+mod reply;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use crate::Decimal;
 
 pub use headers::{Headers, fields};
 pub use operation::{Error, LINE_BYTES_MAX, Next, Operation, next};
+pub use reply::{Reply, next_reply};
 
 /// A message as it is published or delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,6 +10,7 @@ mod deaths;
 pub mod envelope;
 pub mod fields;
 mod headers;
+pub mod nats;
 pub mod properties;
 pub mod unpacker;
 pub mod view;

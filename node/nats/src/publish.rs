@@ -1,8 +1,7 @@
 //! A publish that a stream listens to: reads what its headers ask for, and answers with the PubAck.
 //! Invariant: a PubAck with a sequence means that a majority has the message on disk.
 use futures::future::BoxFuture;
-use jiff::SignedDuration;
-use model::stream::{Replaces, Ttl};
+use node_core::message::nats::{MESSAGE_ID, ROLLUP, rollup, ttl};
 use node_core::subjects::{BoundStream, ReplyInbox, StoreOptions};
 use serde_json::json;
 use tokio::time::Instant;
@@ -86,7 +85,7 @@ fn storing(stream: &StreamConfig, message: Message<'_>) -> Result<StoreOptions> 
             number.map(Some).ok_or_else(|| Failure::bad_request(format!("the header {name} must be a sequence number")))
         };
         match name {
-            "Nats-Msg-Id" => storing.id = Some(value.to_vec()),
+            MESSAGE_ID => storing.id = Some(value.to_vec()),
             "Nats-Expected-Stream" if text != config.name => {
                 return Err(Failure::new(400, 10060, "expected stream does not match"));
             }
@@ -94,13 +93,13 @@ fn storing(stream: &StreamConfig, message: Message<'_>) -> Result<StoreOptions> 
             "Nats-Expected-Last-Msg-Id" => storing.last_id = Some(value.to_vec()),
             "Nats-Expected-Last-Subject-Sequence" => storing.last_of_subject = sequence()?,
             "Nats-Expected-Last-Subject-Sequence-Subject" => storing.of_subject = Some(text.to_owned()),
-            "Nats-Rollup" if !config.allow_rollup_hdrs || config.deny_purge => {
+            ROLLUP if !config.allow_rollup_hdrs || config.deny_purge => {
                 return Err(Failure::new(500, 10111, "rollup not permitted"));
             }
-            "Nats-Rollup" if text == "sub" => storing.replaces = Replaces::Key,
-            "Nats-Rollup" if text == "all" => storing.replaces = Replaces::All,
-            "Nats-Rollup" => return Err(Failure::new(500, 10111, "rollup value invalid")),
-            "Nats-TTL" => storing.ttl = ttl(text)?,
+            ROLLUP => {
+                storing.replaces = rollup(text).ok_or_else(|| Failure::new(500, 10111, "rollup value invalid"))?
+            }
+            "Nats-TTL" => storing.ttl = ttl(text).map_err(|invalid| Failure::new(400, 10165, invalid.to_string()))?,
             _ if NOT_SUPPORTED.contains(&name) => {
                 return Err(Failure::bad_request(format!("the header {name} is not supported")));
             }
@@ -111,35 +110,4 @@ fn storing(stream: &StreamConfig, message: Message<'_>) -> Result<StoreOptions> 
         return Err(Failure::new(400, 10166, "per-message TTL is disabled"));
     }
     Ok(storing)
-}
-
-/// `never`, a number of seconds, or a duration as Go writes it, which is cut to whole seconds. To nats-server a single
-/// `0` is such a duration, and too short, while more zeros are no TTL.
-fn ttl(text: &str) -> Result<Option<Ttl>> {
-    if text.eq_ignore_ascii_case("never") {
-        return Ok(Some(Ttl::Never));
-    }
-    let seconds: Option<i64> = if text != "0" && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        text.parse().ok()
-    } else {
-        text.parse::<SignedDuration>().ok().map(|duration| duration.as_secs()).filter(|seconds| *seconds > 0)
-    };
-    let seconds = seconds.ok_or_else(|| Failure::new(400, 10165, "invalid per-message TTL"))?;
-    Ok((seconds > 0).then(|| Ttl::Ms(seconds.saturating_mul(1_000))))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_ttl_is_never_or_whole_seconds() {
-        for (text, ms) in [("7", 7_000), ("1.9s", 1_000), ("1h0m30s", 3_630_000), ("9223372036854775807", i64::MAX)] {
-            assert_eq!(ttl(text), Ok(Some(Ttl::Ms(ms))), "{text}");
-        }
-        assert_eq!([ttl("Never"), ttl("00")], [Ok(Some(Ttl::Never)), Ok(None)]);
-        for text in ["", "0", "0s", "999ms", "-1", "-5s", "+5", "1.5", "1d", "soon", "99999999999999999999"] {
-            assert_eq!(ttl(text).map_err(|failure| failure.err_code), Err(10165), "{text}");
-        }
-    }
 }

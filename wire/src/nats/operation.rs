@@ -84,18 +84,18 @@ pub fn next(input: &[u8], payload_max: usize) -> Result<Next<'_>, Error> {
     Ok(Next::Whole(operation, end + 1))
 }
 
-/// The line of a publish.
-struct Announced<'a> {
-    subject: &'a str,
-    reply: &'a str,
-    header_bytes: usize,
+/// The line of a publish, or of a delivered message.
+pub(super) struct Announced<'a> {
+    pub subject: &'a str,
+    pub reply: &'a str,
+    pub header_bytes: usize,
     /// Of headers and payload.
-    bytes: usize,
+    pub bytes: usize,
 }
 
 impl<'a> Announced<'a> {
     /// The publish whose headers begin at `start`.
-    fn read(self, input: &'a [u8], start: usize, payload_max: usize) -> Result<Next<'a>, Error> {
+    pub fn read(self, input: &'a [u8], start: usize, payload_max: usize) -> Result<Next<'a>, Error> {
         let Self { subject, reply, header_bytes, bytes } = self;
         if bytes > payload_max {
             return Err(Error::LongPayload);
@@ -112,6 +112,6 @@ impl<'a> Announced<'a> {
     }
 }
 
-fn number(word: &str) -> Result<usize, Error> {
+pub(super) fn number(word: &str) -> Result<usize, Error> {
     word.parse().ok().filter(|_| !word.starts_with('+')).ok_or(Error::Malformed)
 }

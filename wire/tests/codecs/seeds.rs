@@ -161,6 +161,7 @@ fn resp() {
 #[test]
 fn nats() {
     run("nats", targets::nats, 0, None, 0);
+    run("nats_reply", targets::nats_reply, 0, None, 0);
 }
 
 #[test]
