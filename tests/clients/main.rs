@@ -6,6 +6,7 @@ mod closed;
 mod closing;
 mod late_end;
 mod messages;
+mod migrate;
 mod nats;
 mod order;
 mod quotas;

@@ -1,0 +1,51 @@
+//! Runs the scripts of `tests/migrate`. Each starts a real broker and its own clusters, and moves applications between
+//! them with `flotilla migrate`.
+
+use std::process::Command;
+
+use harness::{binary, repository};
+
+use crate::turn;
+
+fn passes(script: &str) {
+    let _turn = turn();
+    let mut command = Command::new(repository().join("tests/migrate/run"));
+    let status = command.arg(script).env("FLOTILLA_BIN", binary()).status().expect("tests/migrate/run starts");
+    assert!(status.success(), "{script}: {status}");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
+fn applications_migrate_from_kafka() {
+    passes("kafka_move");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
+fn a_migration_from_kafka_loses_nothing_after_a_fault() {
+    passes("kafka_dangers");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
+fn applications_roll_back_to_kafka() {
+    passes("kafka_rollback");
+}
+
+#[test]
+#[ignore = "test-long: needs redis-server-8.8 and openssl"]
+fn applications_migrate_from_redis() {
+    passes("redis_move");
+}
+
+#[test]
+#[ignore = "test-long: needs nats-server-2.11 and openssl"]
+fn applications_migrate_from_nats() {
+    passes("nats_move");
+}
+
+#[test]
+#[ignore = "test-long: needs rabbitmq and openssl"]
+fn applications_migrate_from_rabbitmq() {
+    passes("rabbitmq_move");
+}
