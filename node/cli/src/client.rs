@@ -3,9 +3,11 @@
 //! Invariant: one connection per broker, requests on it pipelined in call order. Never used by the server.
 
 mod admin;
+mod commits;
 mod connection;
 mod consumer;
 mod error;
+mod extents;
 mod group;
 mod login;
 mod member;
@@ -24,11 +26,13 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, meta
 use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
+pub use commits::{Commit, Commits, GroupType};
 pub use connection::{Connection, common_version};
 pub use consumer::{Fetched, Position, UNPACKED_BYTES_MAX};
 pub use error::{Error, connect_hint};
+pub use extents::{Extent, TopicPartition};
 pub use group::Offsets;
-pub use login::{Credentials, Opened, Versions};
+pub use login::{Credentials, Mechanism, Opened, Versions};
 pub use member::Member;
 pub use producer::Producer;
 pub use transactions::OpenTransaction;

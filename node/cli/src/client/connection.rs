@@ -42,10 +42,11 @@ impl Drop for Connection {
     }
 }
 
-/// The highest version of an API this client sends: record APIs by topic name, not by id.
+/// The highest version of an API this client sends: those that name a topic, and do not need its id.
 fn newest(api: ApiKey) -> i16 {
     match api {
         ApiKey::Produce | ApiKey::Fetch => 12,
+        ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,
         _ => api.api().max,
     }
 }
@@ -106,7 +107,11 @@ impl Connection {
                 return Err(gone());
             }
         }
-        let frame = tokio::time::timeout(ANSWER_DEADLINE, answer).await.map_err(|_| Error::Timeout)?;
+        let Ok(frame) = tokio::time::timeout(ANSWER_DEADLINE, answer).await else {
+            // Later responses would wait behind the missing one, so the next request needs a new connection.
+            self.pipeline.lock().take();
+            return Err(Error::Timeout);
+        };
         let (_, response) = messages::decode_response::<R::Response>(version, frame.map_err(|_| gone())?)?;
         debug_assert_eq!(<R::Response as ResponseBody>::API, R::API);
         Ok(response)

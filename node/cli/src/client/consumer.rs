@@ -19,8 +19,10 @@ pub const UNPACKED_BYTES_MAX: usize = 256 << 20;
 const FETCH_BYTES: i32 = 16 << 20;
 const PARTITION_BYTES: i32 = 4 << 20;
 /// Kafka's isolation levels.
-const READ_UNCOMMITTED: i8 = 0;
-const READ_COMMITTED: i8 = 1;
+pub(super) const READ_UNCOMMITTED: i8 = 0;
+pub(super) const READ_COMMITTED: i8 = 1;
+/// The replica id of a client. For any other id, Kafka ignores the isolation level and the high watermark.
+pub(super) const CONSUMER: i32 = -1;
 
 /// The next offset to read of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,8 +98,13 @@ impl Client {
         };
         let asked = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let named = ListOffsetsTopic { name: text(topic), partitions: vec![asked], ..Default::default() };
-        let request =
-            ListOffsetsRequest { isolation_level, topics: vec![named], timeout_ms: 10_000, ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: CONSUMER,
+            isolation_level,
+            topics: vec![named],
+            timeout_ms: 10_000,
+            ..Default::default()
+        };
         let response = self.leader(topic, partition).await?.call(&request).await?;
         let answer = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or(Error::NoLeader)?;
         if Error::check(answer.error_code).is_err_and(|error| error.is_retriable()) {
@@ -134,12 +141,27 @@ impl Client {
     /// Sends one Fetch to the leader of the first position, and waits up to `wait` for data. The positions must be of
     /// one topic. Partitions that are led elsewhere are left out, and their cached leader is forgotten.
     pub async fn fetch(&self, positions: &[Position], wait: Duration) -> Result<Vec<Fetched>, Error> {
+        self.fetch_at_most(positions, wait, PARTITION_BYTES).await
+    }
+
+    /// Reads about `bytes` of one partition, and at least one batch. Does not wait for data, and does not retry.
+    pub async fn fetch_partition(&self, position: &Position, bytes: i32) -> Result<Fetched, Error> {
+        let fetched = self.fetch_at_most(std::slice::from_ref(position), Duration::ZERO, bytes).await;
+        fetched.inspect_err(|_| self.forget_leader(&position.topic, position.partition))?.pop().ok_or(Error::NoLeader)
+    }
+
+    async fn fetch_at_most(
+        &self,
+        positions: &[Position],
+        wait: Duration,
+        partition_max_bytes: i32,
+    ) -> Result<Vec<Fetched>, Error> {
         let Some(first) = positions.first() else { return Ok(Vec::new()) };
         let link = self.leader(&first.topic, first.partition).await?;
         let asked = |position: &Position| FetchPartition {
             partition: position.partition,
             fetch_offset: position.offset,
-            partition_max_bytes: PARTITION_BYTES,
+            partition_max_bytes,
             ..Default::default()
         };
         let partitions = positions.iter().map(asked).collect();

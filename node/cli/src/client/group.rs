@@ -59,7 +59,6 @@ impl Client {
     pub async fn committed(&self, group: &str, topic: &str, partitions: &[i32]) -> Result<Offsets, Error> {
         let topics = OffsetFetchRequestTopics {
             name: text(topic),
-            topic_id: self.topic_id(topic).await?,
             partition_indexes: partitions.to_vec(),
             ..Default::default()
         };
@@ -81,7 +80,7 @@ impl Client {
 
     /// Commits offsets of a group without members.
     pub async fn commit(&self, group: &str, topic: &str, offsets: &Offsets) -> Result<(), Error> {
-        self.send_commit(&commit_request(group, topic, self.topic_id(topic).await?, offsets)).await
+        self.send_commit(&commit_request(group, topic, offsets)).await
     }
 
     pub(super) async fn send_commit(&self, request: &OffsetCommitRequest) -> Result<(), Error> {
@@ -141,7 +140,7 @@ impl Client {
         self.ask_coordinator(group, &request, read).await
     }
 
-    /// Newer versions of OffsetCommit name a topic by its id.
+    /// ConsumerGroupHeartbeat names a topic by its id.
     pub(super) async fn topic_id(&self, topic: &str) -> Result<Uuid, Error> {
         let answer = self.metadata(Some(&[topic]), false).await?;
         let answer = answer.topics.into_iter().next().ok_or_else(|| Error::UnknownTopic(topic.to_owned()))?;
@@ -151,7 +150,7 @@ impl Client {
 }
 
 /// An OffsetCommit request without a member id or generation.
-pub(super) fn commit_request(group: &str, topic: &str, topic_id: Uuid, offsets: &Offsets) -> OffsetCommitRequest {
+pub(super) fn commit_request(group: &str, topic: &str, offsets: &Offsets) -> OffsetCommitRequest {
     let partition = |(index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
         partition_index: *index,
         committed_offset: *offset,
@@ -160,7 +159,6 @@ pub(super) fn commit_request(group: &str, topic: &str, topic_id: Uuid, offsets: 
     };
     let topics = OffsetCommitRequestTopic {
         name: text(topic),
-        topic_id,
         partitions: offsets.iter().map(partition).collect(),
         ..Default::default()
     };

@@ -1,5 +1,5 @@
 //! Opens a connection to a broker: TLS, the versions that it offers, and the login.
-//! Invariant: a password leaves this process only under TLS; without TLS the login is SCRAM.
+//! Invariant: a password leaves this process only under TLS, unless the user has chosen PLAIN.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use node_core::config::Secret;
 use node_core::seams::{Net, Stream, TcpNet, tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::kafka::messages::{self, ApiVersionsRequest, MetadataRequest, RequestBody};
-use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, SaslHandshakeResponse};
 use wire::kafka::{ErrorCode, Str};
 use wire::sasl::{Hash, Plain, scram};
 
@@ -31,6 +31,29 @@ pub struct Credentials {
     pub tls: Option<tls::Client>,
     /// A name and its password.
     pub user: Option<(String, Secret)>,
+    /// By default PLAIN under TLS and SCRAM-SHA-256 without it, or else a SCRAM mechanism that the broker offers.
+    pub mechanism: Option<Mechanism>,
+}
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Mechanism {
+    #[value(alias = "PLAIN")]
+    Plain,
+    #[value(name = "scram-sha-256", alias = "SCRAM-SHA-256")]
+    ScramSha256,
+    #[value(name = "scram-sha-512", alias = "SCRAM-SHA-512")]
+    ScramSha512,
+}
+
+impl Mechanism {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::ScramSha256 => "SCRAM-SHA-256",
+            Self::ScramSha512 => "SCRAM-SHA-512",
+        }
+    }
 }
 
 impl Credentials {
@@ -59,6 +82,35 @@ impl Opened {
     /// # Errors
     /// The connection or the login fails.
     pub async fn new(address: &str, credentials: &Credentials) -> Result<Self, Error> {
+        let mut opened = Self::connect(address, credentials).await?;
+        let Some((name, password)) = &credentials.user else { return Ok(opened) };
+
+        let usual = if credentials.tls.is_some() { Mechanism::Plain } else { Mechanism::ScramSha256 };
+        let mut mechanism = credentials.mechanism.unwrap_or(usual);
+        let mut answer = opened.handshake(mechanism).await?;
+        if answer.error_code == ErrorCode::UnsupportedSaslMechanism.code() {
+            let offered = Vec::from_iter(answer.mechanisms.iter().map(Str::as_str));
+            let scram = [Mechanism::ScramSha512, Mechanism::ScramSha256];
+            let other = scram.into_iter().find(|other| offered.contains(&other.name()));
+            mechanism = other.filter(|_| credentials.mechanism.is_none()).ok_or_else(|| Error::Code {
+                code: ErrorCode::UnsupportedSaslMechanism,
+                message: Some(format!("the broker offers {}, but not {}", offered.join(", "), mechanism.name())),
+            })?;
+            // Kafka closes the connection after it has refused a mechanism.
+            opened = Self::connect(address, credentials).await?;
+            answer = opened.handshake(mechanism).await?;
+        }
+        Error::check(answer.error_code)?;
+
+        match mechanism {
+            Mechanism::Plain => opened.plain(name, password).await?,
+            Mechanism::ScramSha256 => opened.scram(Hash::Sha256, name, password).await?,
+            Mechanism::ScramSha512 => opened.scram(Hash::Sha512, name, password).await?,
+        }
+        Ok(opened)
+    }
+
+    async fn connect(address: &str, credentials: &Credentials) -> Result<Self, Error> {
         let failed = |cause| Error::Connect { address: address.to_owned(), cause };
         let stream = credentials.dial(address).await.map_err(failed)?;
         let mut opened = Self { stream, versions: Versions::new(), address: address.to_owned() };
@@ -68,12 +120,6 @@ impl Opened {
         Error::check(offered.error_code)?;
         opened.versions =
             offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
-
-        match &credentials.user {
-            Some((name, password)) if credentials.tls.is_some() => opened.plain(name, password).await?,
-            Some((name, password)) => opened.scram(name, password).await?,
-            None => {}
-        }
         Ok(opened)
     }
 
@@ -92,17 +138,15 @@ impl Opened {
 
     /// PLAIN serves every user, also one with a password from RabbitMQ.
     async fn plain(&mut self, name: &str, password: &Secret) -> Result<(), Error> {
-        self.handshake("PLAIN").await?;
         let plain = Plain { identity: b"", name: name.as_bytes(), password: password.bytes() };
         self.authenticate(plain.write().into()).await.map(drop)
     }
 
-    async fn scram(&mut self, name: &str, password: &Secret) -> Result<(), Error> {
+    async fn scram(&mut self, hash: Hash, name: &str, password: &Secret) -> Result<(), Error> {
         let impostor = |why: String| Error::Code { code: ErrorCode::SaslAuthenticationFailed, message: Some(why) };
-        self.handshake("SCRAM-SHA-256").await?;
         let client = scram::Client::new(name, &format!("{:032x}", rand::random::<u128>()));
         let challenge = self.authenticate(client.message.clone().into()).await?;
-        let answer = client.answer(Hash::Sha256, password.bytes(), &challenge);
+        let answer = client.answer(hash, password.bytes(), &challenge);
         let answer = answer.map_err(|error| impostor(error.to_string()))?;
 
         if self.authenticate(answer.message.into()).await? != answer.expected {
@@ -111,12 +155,12 @@ impl Opened {
         Ok(())
     }
 
-    async fn handshake(&mut self, mechanism: &'static str) -> Result<(), Error> {
+    async fn handshake(&mut self, mechanism: Mechanism) -> Result<SaslHandshakeResponse, Error> {
         if !self.versions.contains_key(&(SaslHandshakeRequest::API as i16)) {
             return Err(Error::Unsupported("logins"));
         }
-        let request = SaslHandshakeRequest { mechanism: Str::from_static(mechanism), ..Default::default() };
-        Error::check(self.call(1, &request).await?.error_code)
+        let request = SaslHandshakeRequest { mechanism: Str::from_static(mechanism.name()), ..Default::default() };
+        self.call(1, &request).await
     }
 
     async fn authenticate(&mut self, auth_bytes: Bytes) -> Result<Bytes, Error> {

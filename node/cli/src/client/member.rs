@@ -109,7 +109,7 @@ impl Member {
         let request = OffsetCommitRequest {
             member_id: text(&self.id),
             generation_id_or_member_epoch: self.epoch,
-            ..commit_request(&self.group, &self.topic, self.topic_id, positions)
+            ..commit_request(&self.group, &self.topic, positions)
         };
         match self.client.send_commit(&request).await {
             Ok(()) => self.committed.clone_from(positions),

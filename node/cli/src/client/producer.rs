@@ -26,12 +26,7 @@ pub struct Producer {
 impl Producer {
     /// Takes a producer id from the cluster. `timeout` is how long one batch is tried.
     pub async fn new(client: Client, timeout: Duration) -> Result<Self, Error> {
-        let request = InitProducerIdRequest { transaction_timeout_ms: 60_000, ..Default::default() };
-        let code = |code: i16| ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
-        let answer = client.call(&request, |response| code(response.error_code)).await?;
-        Error::check(answer.error_code)?;
-        let id = answer.producer_id;
-        let epoch = answer.producer_epoch;
+        let (id, epoch) = client.new_producer_id().await?;
         Ok(Self { client, id, epoch, sequences: BTreeMap::new(), timeout })
     }
 
@@ -86,6 +81,15 @@ impl Producer {
 }
 
 impl Client {
+    /// The id and epoch of a new idempotent producer.
+    pub async fn new_producer_id(&self) -> Result<(i64, i16), Error> {
+        let request = InitProducerIdRequest { transaction_timeout_ms: 60_000, ..Default::default() };
+        let code = |code: i16| ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
+        let answer = self.call(&request, |response| code(response.error_code)).await?;
+        Error::check(answer.error_code)?;
+        Ok((answer.producer_id, answer.producer_epoch))
+    }
+
     /// One Produce request with one batch to the partition's leader, not tried again. Gives the base offset.
     pub async fn produce(&self, topic: &str, partition: i32, acks: i16, batch: Bytes) -> Result<i64, Error> {
         let data = PartitionProduceData { index: partition, records: Some(batch), ..Default::default() };

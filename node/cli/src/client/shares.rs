@@ -12,7 +12,7 @@ use wire::kafka::messages::{
     DescribeShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use super::{Client, Error, Offsets, text};
+use super::{Client, Commit, Commits, Error, Offsets, text};
 
 impl Client {
     /// The members of a share group, each as "client at host". `None` unless there is such a share group.
@@ -39,21 +39,37 @@ impl Client {
             partitions: partitions.to_vec(),
             ..Default::default()
         };
-        let asked = DescribeShareGroupOffsetsRequestGroup {
-            group_id: text(group),
-            topics: Some(vec![topic]),
-            ..Default::default()
-        };
+        let starts = self.describe_share_starts(group, Some(vec![topic])).await?;
+        Ok(starts.into_iter().map(|((_topic, partition), start)| (partition, start.offset)).collect())
+    }
+
+    /// Like [`Self::share_starts`], for all topics.
+    pub async fn all_share_starts(&self, group: &str) -> Result<Commits, Error> {
+        match self.describe_share_starts(group, None).await {
+            Err(Error::Code { code: ErrorCode::GroupIdNotFound, .. }) => Ok(Commits::new()),
+            starts => starts,
+        }
+    }
+
+    async fn describe_share_starts(
+        &self,
+        group: &str,
+        topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
+    ) -> Result<Commits, Error> {
+        let asked = DescribeShareGroupOffsetsRequestGroup { group_id: text(group), topics, ..Default::default() };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], ..Default::default() };
 
         let read = |answer: DescribeShareGroupOffsetsResponse| {
             let answer = answer.groups.into_iter().next().ok_or(Error::NoLeader)?;
             Error::check(answer.error_code)?;
-            let mut starts = Offsets::new();
-            for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
-                Error::check(partition.error_code)?;
-                if partition.start_offset >= 0 {
-                    starts.insert(partition.partition_index, partition.start_offset);
+            let mut starts = Commits::new();
+            for topic in answer.topics {
+                for partition in topic.partitions {
+                    Error::check(partition.error_code)?;
+                    if partition.start_offset >= 0 {
+                        let start = Commit { offset: partition.start_offset, metadata: String::new() };
+                        starts.insert((topic.topic_name.to_string(), partition.partition_index), start);
+                    }
                 }
             }
             Ok(starts)

@@ -117,7 +117,8 @@ impl Login {
         let tls = if wants_tls { Some(self.tls()?) } else { None };
         let user = self.user.as_ref().map(|name| anyhow::Ok((name.clone(), self.password()?))).transpose()?;
         let ca_file = if wants_tls { self.ca_file() } else { None };
-        let _first = IN_USE.set(InUse { credentials: Credentials { tls, user }, ca_file, token, command });
+        let credentials = Credentials { tls, user, mechanism: None };
+        let _first = IN_USE.set(InUse { credentials, ca_file, token, command });
         Ok(())
     }
 
