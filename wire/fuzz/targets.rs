@@ -178,6 +178,26 @@ fn walk(table: &amqp::Table) {
     assert_eq!(again.iter().count(), table.iter().count());
 }
 
+/// Bytes as a Redis client receives them, at once and one by one: both ways give the same replies.
+pub fn resp_reply(bytes: &[u8]) {
+    let replies = |step: usize| {
+        let mut decoder = resp::ValueDecoder::default();
+        let mut input = BytesMut::new();
+        let mut replies = Vec::new();
+        for some in bytes.chunks(step) {
+            input.extend_from_slice(some);
+            while let Some(reply) = decoder.next(&mut input, 1 << 20).transpose() {
+                replies.push(reply);
+                if replies.last().is_some_and(Result::is_err) {
+                    return replies;
+                }
+            }
+        }
+        replies
+    };
+    assert_eq!(replies(bytes.len().max(1)), replies(1));
+}
+
 /// Bytes as a Redis connection receives them, at once and one by one: both ways give the same requests.
 pub fn resp(bytes: &[u8]) {
     assert_eq!(resp_requests(bytes, bytes.len().max(1)), resp_requests(bytes, 1));

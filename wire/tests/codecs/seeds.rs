@@ -154,6 +154,11 @@ fn decompression() {
 }
 
 #[test]
+fn resp_replies() {
+    run("resp_reply", targets::resp_reply, 0, None, 0);
+}
+
+#[test]
 fn resp() {
     run("resp", targets::resp, 0, None, 0);
 }
