@@ -21,6 +21,7 @@ pub mod dev;
 pub mod group;
 mod init;
 pub mod leader;
+mod migrate;
 pub mod node;
 pub mod operation;
 pub mod partition;
@@ -150,6 +151,8 @@ enum Command {
   flotilla restore backups/monday restored --node-id 2 --cluster-id shop-2
   flotilla restore backups/monday --topic orders --as orders-monday")]
     Restore(restore::Options),
+    /// Move from a running Kafka, RabbitMQ, Redis or NATS: run, status, verify, cutover, rollback, abort, finish
+    Migrate(Box<migrate::Options>),
     /// Benchmarks: produce, consume, e2e, idle, failover, rebalance, catch-up
     Bench(bench::Options),
     /// Saved cluster addresses and credentials: ls, add, use, rm
@@ -218,7 +221,8 @@ pub fn main(doors: Doors) -> ExitCode {
             | Command::Context(_)
             | Command::Restore(restore::Options { topic: None, .. })
             | Command::Manual { .. }
-    ) || matches!(&cli.command, Command::Archive(noun) if !noun.verb.asks_cluster());
+    ) || matches!(&cli.command, Command::Archive(noun) if !noun.verb.asks_cluster())
+        || matches!(&cli.command, Command::Migrate(options) if options.is_dry_run());
     let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
     let is_login_unusable = chosen.is_err();
     match chosen.and_then(|()| run(cli.command, doors)) {
@@ -306,6 +310,7 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::Archive(noun) => noun.run(archive::run),
         Command::Backup(options) => on_runtime(backup::run(options)),
         Command::Restore(options) => on_runtime(restore::run(options)),
+        Command::Migrate(options) => on_runtime(migrate::run(*options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),
         Command::Context(options) => on_runtime(context::run(&options)),
         Command::Check(options) => check::run(&options),

@@ -123,7 +123,7 @@ impl Login {
     }
 
     fn ca_file(&self) -> Option<PathBuf> {
-        self.ca.clone().or_else(|| SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists()))
+        self.ca.clone().or_else(system_ca_file)
     }
 
     fn tls(&self) -> anyhow::Result<tls::Client> {
@@ -147,6 +147,10 @@ impl Login {
             (None, None) => bail!("--user requires a password: set {PASSWORD} or use --password-file"),
         }
     }
+}
+
+pub fn system_ca_file() -> Option<PathBuf> {
+    SYSTEM_CAS.iter().map(PathBuf::from).find(|path| path.exists())
 }
 
 fn read_password(file: &Path) -> anyhow::Result<Secret> {
@@ -185,9 +189,14 @@ pub fn trusted_ca_file() -> Option<&'static Path> {
     in_use().ca_file.as_deref()
 }
 
+/// The login of the process, for a client port.
+pub fn for_clients() -> Credentials {
+    in_use().credentials.clone()
+}
+
 /// A Kafka client with the login of the process.
 pub fn client_of(bootstrap: &str) -> Client {
-    Client::with(bootstrap, in_use().credentials.clone())
+    Client::with(bootstrap, for_clients())
 }
 
 /// The address in the file of `--token-file` takes the place of the default of `--admin`.

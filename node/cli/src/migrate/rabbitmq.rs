@@ -1,0 +1,5 @@
+//! Migration from RabbitMQ.
+
+pub async fn run(_context: &super::Context, _verb: &super::Verb) -> anyhow::Result<std::process::ExitCode> {
+    anyhow::bail!("this build cannot migrate from RabbitMQ")
+}

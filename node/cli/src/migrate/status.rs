@@ -1,0 +1,1 @@
+//! `flotilla migrate status`.
