@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use model::limits::TOPICS_MAX;
-use node_core::config::Config;
+use node_core::config::Limits;
 use serde::Serialize;
 
 use super::sets::{MovingSet, MovingSets};
@@ -106,7 +106,7 @@ impl Report {
             let reason = format!("The source has {logs} topics, queues or streams. A cluster can have {TOPICS_MAX}.");
             self.blocks("limit", "logs", reason, "Delete unused ones, or divide them among clusters with --only.");
         }
-        let allowed = Config::default().limits.partitions_max;
+        let allowed = Limits::default().partitions_max;
         if partitions > allowed as u64 {
             let reason = format!("The source needs {partitions} partitions. A node holds {allowed} by default.");
             self.changes("limit", "partitions", reason, "Raise limits.partitions_max, or use more than three nodes.");
