@@ -8,7 +8,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-migrate bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
@@ -152,6 +152,12 @@ bench-disk: $(if $(BINARY),,build)
 bench-restore: $(if $(BINARY),,build)
 	@deploy/bootstrap restore
 	@tests/clients/run --python $(abspath tests/bench-restore/recovery.py) --binary $(abspath $(PACKED)) $(ARGS)
+
+# `flotilla migrate` beside MirrorMaker 2 at 1 GB and 10 GB; fails if it is slower or needs 256 MiB. Needs 25 GB.
+# ARGS='--megabytes 50' chooses other sizes.
+bench-migrate: $(if $(BINARY),,build)
+	@deploy/bootstrap kafka
+	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/migrate/run bench $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md.
