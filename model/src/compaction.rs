@@ -4,6 +4,7 @@
 
 use crate::partition::{Mark, PartitionMachine};
 use crate::planted::{self, Bug};
+use crate::stream::mirror;
 
 /// A pass that frees this share of the bytes it reads is always worth it. The rest is written again on every replica.
 const FREED_SHARE: f64 = 0.5;
@@ -53,7 +54,8 @@ impl Work {
 /// the stable log ends, and it may be aborted, which a moved batch cannot be.
 fn is_stable(machine: &PartitionMachine, mark: &Mark) -> bool {
     let last_stable = machine.last_stable_offset();
-    mark.next_offset < last_stable || last_stable == machine.next_offset()
+    let is_held = mark.next_offset > mirror::compaction_hold(machine.stream());
+    !is_held && (mark.next_offset < last_stable || last_stable == machine.next_offset())
 }
 
 /// A pass drops aborted records. One that only saves space ends by this offset, so that the share groups which read
@@ -72,9 +74,11 @@ pub fn crowded(aborted_min: usize, machine: &PartitionMachine) -> Option<Work> {
     if machine.aborted_count() < aborted_min {
         return None;
     }
-    let end = machine.stable_abort_markers().next_back()?;
+    let hold = mirror::compaction_hold(machine.stream());
+    let markers = || machine.stable_abort_markers().filter(move |offset| *offset <= hold);
+    let end = markers().next_back()?;
     let (clean_bytes, dirty_bytes) = (machine.moved_bytes(), machine.in_place_bytes(None));
-    let is_enough = machine.stable_abort_markers().count() >= aborted_min;
+    let is_enough = markers().count() >= aborted_min;
     is_enough.then_some(Work { end, clean_bytes, dirty_bytes, overdue: true })
 }
 

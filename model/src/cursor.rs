@@ -11,6 +11,7 @@ pub mod ackset;
 mod meta;
 mod recent;
 
+pub(crate) use meta::Appended;
 pub use meta::{DeadLetterMeta, MessageMeta};
 pub use recent::Once;
 pub(crate) use recent::Recent;

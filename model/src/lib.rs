@@ -27,6 +27,7 @@ pub mod invariants;
 pub mod level;
 pub mod limits;
 pub mod machine;
+pub mod mirror;
 pub mod named;
 pub mod partition;
 pub mod pauses;

@@ -8,6 +8,7 @@ mod checkpoint;
 mod cursors;
 mod history;
 mod load;
+mod mirror;
 mod moved;
 mod read;
 mod reply;
@@ -229,20 +230,10 @@ impl PartitionMachine {
     }
 
     fn raise_log_start(&mut self, at: At, asked: i64, out: &mut Out) {
-        if self.stream.is_loading() {
-            return;
+        if !self.stream.is_loading() {
+            let allowed = asked.min(stream::mirror::retention_hold(&self.stream));
+            set_log_start(self, at, allowed, out);
         }
-        let before = self.state.log_start;
-        let cause = stream::ledger::Cause::Retention { now_ms: at.leader_ts };
-        stream::ledger::count_deletion(&mut self.stream, before, asked.min(self.state.next_offset), cause);
-        self.state.log_start = self.stream.move_start(before.max(asked), self.extent());
-        check!(self.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");
-        if asked > before {
-            let extent = self.extent();
-            stream::ledger::note_overtaken(&mut self.stream, extent);
-        }
-        self.forget_epochs(out);
-        self.cursors.move_start(at, self.state.log_start, out);
     }
 
     /// Drops epochs that end at or below the log start; the one that contains it begins there from now on
@@ -307,6 +298,21 @@ impl PartitionMachine {
             Write::Inbox { .. } | Write::InboxGone(_) | Write::Recent(_) | Write::RecentGone(_) => {}
         }
     }
+}
+
+/// Raises the log start, whatever a restore or a migration holds.
+fn set_log_start(log: &mut PartitionMachine, at: At, asked: i64, out: &mut Out) {
+    let before = log.state.log_start;
+    let cause = stream::ledger::Cause::Retention { now_ms: at.leader_ts };
+    stream::ledger::count_deletion(&mut log.stream, before, asked.min(log.state.next_offset), cause);
+    log.state.log_start = log.stream.move_start(before.max(asked), log.extent());
+    check!(log.state.log_start >= before, LogStartMonotonic, "{before} -> {asked}");
+    if asked > before {
+        let extent = log.extent();
+        stream::ledger::note_overtaken(&mut log.stream, extent);
+    }
+    log.forget_epochs(out);
+    log.cursors.move_start(at, log.state.log_start, out);
 }
 
 /// One step of a 64-bit mixing function (the finalizer of SplitMix64).

@@ -151,6 +151,8 @@ bugs! {
     LargePacketLossIgnored = "a node whose links drop large packets keeps leading (heartbeats renew its lease, but it commits nothing)",
     BacklogIgnored = "a restarted node reports ready before it has caught up (stopping another node then stalls writes)",
     DiskQuotaDrops = "a disk quota rejects a publish without confirms instead of blocking it (the message is lost silently)",
+    MirrorTakesWrites = "a read-only mirror accepts a client's record (it takes the offset of a record of the source)",
+    MirrorClosesGaps = "readers count the offsets of copied batches (the records behind a gap get other offsets than at the source)",
 }
 
 impl Bug {

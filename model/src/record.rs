@@ -103,6 +103,11 @@ impl BatchFacts {
         })
     }
 
+    /// How many offsets the batch spans, including those of removed records.
+    pub fn offset_count(&self) -> i64 {
+        i64::from(self.last_offset_delta) + 1
+    }
+
     /// Compression codec: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
     pub fn compression(&self) -> u8 {
         (self.attributes & COMPRESSION_MASK) as u8
@@ -136,6 +141,11 @@ impl BatchFacts {
         let last = self.base_sequence as i64 + (self.record_count as i64 - 1);
         (last & i32::MAX as i64) as i32
     }
+}
+
+/// The base offset in a batch's header. Only a relocated or placed batch is stored with its real offset there.
+pub(crate) fn base_offset(batch: &[u8]) -> Option<i64> {
+    batch.first_chunk().copied().map(i64::from_be_bytes)
 }
 
 /// One batch of the log as a reader gets it: the producer's bytes and the two header fields that the log assigns.

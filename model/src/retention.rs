@@ -6,7 +6,7 @@
 use crate::limits;
 use crate::partition::{Mark, NO_TIMESTAMP, PartitionMachine, State};
 use crate::planted::{self, Bug};
-use crate::stream::StreamState;
+use crate::stream::{StreamState, mirror};
 
 /// The retention configs of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Rules {
 
         let marks = machine.retention_marks(marks);
         let expired = rules.log_start(now_ms, machine.state(), marks.iter())?;
-        Some(expired.min(machine.last_stable_offset()))
+        Some(expired.min(machine.last_stable_offset()).min(mirror::retention_hold(machine.stream())))
     }
 
     /// Where the log start should move to at `now_ms`, if it should: a mark's offset, or the end when everything is too

@@ -52,6 +52,7 @@ mod leasing;
 pub(crate) mod ledger;
 mod load;
 mod markers;
+pub mod mirror;
 mod owned_run;
 mod owners;
 mod ranged;

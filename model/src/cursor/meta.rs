@@ -1,9 +1,10 @@
-//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 4.
+//! The metadata of queue messages and of transactions: the last part of an append entry of version 1 to 5.
 //! Layout of each item, little endian: ordinal u16, fields u8, then those that `fields` names among priority u8,
 //! not_before i64, expires_at i64, letter (group u32, queue u32, number u64, lowest u64) and once (until i64, key
 //! u128); from version 2 on also id (kind u8, then ms u64 from kind 1 on and seq u64 in kind 2; in kind 3 a
 //! `Condition` instead). From version 3 on, a trim (kind 4 and count u64, or 5 and an id) may precede kind 1 or 2,
 //! and the step of a transaction may come last (see `write_step`).
+//! In version 5, a placement (epoch u64, from i64) precedes the items.
 //! Invariant: at most one item per batch, in batch order. Any malformed item makes the whole part invalid.
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,6 +13,7 @@ use super::Once;
 use super::ackset::{CursorId, Fact};
 use crate::command::{Flags, Header, Payload, Tag};
 use crate::ids::GroupId;
+use crate::mirror::Placement;
 use crate::stream::{Condition, Id, TrimStrategy, WantedId};
 use crate::transaction::{Begin, End, Outcome, Step};
 
@@ -23,6 +25,8 @@ const WITH_IDS: u16 = 2;
 const WITH_TRIMS: u16 = 3;
 /// The version whose deduplication keys may be resend keys.
 const WITH_RESEND_KEYS: u16 = 4;
+/// The version of a placed append, whose batches bring their own offsets.
+const PLACED: u16 = 5;
 const PRIORITY: u8 = 1;
 const NOT_BEFORE: u8 = 2;
 const EXPIRES_AT: u8 = 4;
@@ -71,6 +75,7 @@ pub struct DeadLetterMeta {
 pub(crate) struct Appended<'a> {
     pub(crate) batches: &'a [Bytes],
     pub(crate) metas: Vec<MessageMeta>,
+    pub(crate) placement: Option<Placement>,
 }
 
 impl MessageMeta {
@@ -269,14 +274,32 @@ impl Payload {
         Self::encode_version(Tag::Append, version_of(metas), flags, leader_ts, batches)
     }
 
+    /// Like [`Self::append_queue`], for the batches that a migration has copied.
+    pub fn append_placed(leader_ts: i64, placement: Placement, mut batches: Vec<Bytes>, metas: &[MessageMeta]) -> Self {
+        let mut part = BytesMut::new();
+        part.put_u64_le(placement.epoch);
+        part.put_i64_le(placement.from);
+        metas.iter().for_each(|meta| meta.write(&mut part));
+        batches.push(part.freeze());
+        Self::encode_version(Tag::Append, PLACED, Flags::default(), leader_ts, batches)
+    }
+
     /// Decodes an append entry, given its own header; `None` if the entry is malformed or of another tag or version.
     pub(crate) fn appended(&self, header: &Header) -> Option<Appended<'_>> {
         match (header.tag, header.version) {
-            (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new() }),
+            (Tag::Append, 0) => Some(Appended { batches: &self.body, metas: Vec::new(), placement: None }),
             (Tag::Append, WITH_META..=WITH_RESEND_KEYS) => {
                 let (metas, batches) = self.body.split_last()?;
                 let metas = read_all(metas, batches.len()).filter(|metas| version_of(metas) <= header.version)?;
-                Some(Appended { batches, metas })
+                Some(Appended { batches, metas, placement: None })
+            }
+            (Tag::Append, PLACED) => {
+                let (last, batches) = self.body.split_last()?;
+                let mut rest = &last[..];
+                let epoch = u64::from_le_bytes(take(&mut rest)?);
+                let from = i64::from_le_bytes(take(&mut rest)?);
+                let metas = read_all(rest, batches.len())?;
+                Some(Appended { batches, metas, placement: Some(Placement { epoch, from }) })
             }
             _ => None,
         }

@@ -24,7 +24,7 @@ impl Tag {
     /// The level of each version of the tag's body, from version 0 on. A command in the body may need a higher level.
     pub const fn levels(self) -> &'static [Level] {
         match self {
-            Self::Append => &[V1, V1, V4, V5, V6],
+            Self::Append => &[V1, V1, V4, V5, V6, V6],
             Self::StreamBatch => &[V4],
             Self::Blank
             | Self::Membership

@@ -5,6 +5,7 @@
 
 use super::Level::{self, V4, V5, V6};
 use super::commands::highest;
+use crate::mirror::MirrorChange;
 use crate::named::Named;
 use crate::stream::{
     Batch, Change, Command, Count, Discard, LeaseVerdict, Leases, LedgerCommand, OrderedBy, Outline, Replacement,
@@ -27,6 +28,7 @@ impl Command {
             Self::Upgrade | Self::Evict(_) | Self::EndLoad(_) | Self::Reader(_) => V5,
             Self::Deadline(_) => V5,
             Self::Ledger(LedgerCommand::Start | LedgerCommand::Purge { .. } | LedgerCommand::Mark { .. }) => V6,
+            Self::Mirror(_, Named(change)) => change.level(),
             Self::Delete(_) | Self::TrimStep(_) => V5,
             Self::BeginLoad(Named(Outline { start: _, next: _, max_timestamp: _, max_timestamp_offset: _ })) => V5,
         }
@@ -53,6 +55,16 @@ impl Change {
             Self::Pause(_) => V5,
             Self::Acknowledge(_) | Self::Dismiss(_) | Self::Recall => V5,
             Self::Replace(Named(Replacement { start: _, rules })) => rules.level().max(V5),
+        }
+    }
+}
+
+impl MirrorChange {
+    fn level(&self) -> Level {
+        match self {
+            Self::Begin | Self::Adopt | Self::Trim { before: _ } | Self::Remove(_) | Self::Verified(_) => V6,
+            Self::Open { end: _, copies_back: _ } | Self::CopiedBack(_) => V6,
+            Self::Freeze | Self::Resume { end: _ } | Self::Release => V6,
         }
     }
 }

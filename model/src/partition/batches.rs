@@ -1,6 +1,8 @@
 //! Applies an append entry. Each batch is judged new, duplicate or refused; only a new batch gets offsets.
 //! Invariant: every other batch is recorded as dead, so that readers skip it.
 
+mod placed;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DeadBatch, DeadReason, NO_TIMESTAMP, Out, PartitionMachine, Reply, Sparse, State, Write};
@@ -14,10 +16,12 @@ use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::BatchFacts;
 use crate::stream::{
-    ApplyContext, Audience, Block, CursorRef, IdRefusal, Position, Run, UnmetCondition, WantedId, ledger,
+    ApplyContext, Audience, Block, CursorRef, IdRefusal, Position, Run, UnmetCondition, WantedId, ledger, mirror,
 };
 use crate::transaction::{End, Step};
 use crate::{check, limits};
+
+const MIRRORED: AppendError = AppendError::Id(IdRefusal::Unmet(UnmetCondition::Mirrored));
 
 enum Judgement {
     New(BatchFacts, Run),
@@ -38,7 +42,7 @@ struct Appending {
     facts: Vec<Fact>,
     /// Offset ranges of the messages that overflow their queue.
     surplus: Vec<(i64, i64)>,
-    /// Offset ranges of the markers, which are no messages.
+    /// Offset ranges of the markers and of a mirror's gaps, which are no messages.
     markers: Vec<(i64, i64)>,
     /// Offset ranges of the records that the filter of a named cursor does not pass.
     skipped: BTreeMap<CursorRef, Vec<(i64, i64)>>,
@@ -47,6 +51,10 @@ struct Appending {
 impl PartitionMachine {
     pub(super) fn append(&mut self, at: At, header: Header, payload: &Payload, out: &mut Out) -> Reply {
         let Some(appended) = payload.appended(&header) else { return Reply::Dead(DeadReason::Body) };
+        if let Some(placement) = appended.placement {
+            return placed::append(self, at, payload, &appended, placement, out);
+        }
+        let is_read_only = mirror::is_read_only(&self.stream) && !planted::is(Bug::MirrorTakesWrites);
         let mut entry = self.begin_append(at, payload, out);
         let mut metas = appended.metas.iter().peekable();
         let mut replies = Vec::with_capacity(appended.batches.len());
@@ -54,6 +62,11 @@ impl PartitionMachine {
             let meta = metas.next_if(|meta| meta.ordinal as usize == ordinal);
             let audience = self.stream.audience(batch);
             let reply = match self.judge(at, batch, meta, &audience, &entry) {
+                // This error replaces all others, so the batches behind a rejected one are not called out of order.
+                Ok(Judgement::New(..)) | Err(_) if is_read_only => {
+                    mirror::count_refused_write(&mut self.stream, at.leader_ts);
+                    AppendReply::Err(MIRRORED)
+                }
                 Ok(Judgement::New(facts, ids)) => {
                     self.note_in_stream(at, batch, &facts, meta, audience, &mut entry);
                     self.stream.append(ids, &facts);
@@ -289,7 +302,7 @@ impl PartitionMachine {
             self.state.max_timestamp = facts.max_timestamp.max(NO_TIMESTAMP);
             self.state.max_timestamp_offset = base_offset;
         }
-        self.state.next_offset += facts.record_count as i64;
+        self.state.next_offset += facts.offset_count();
         let (after, count) = (self.state.next_offset, facts.record_count);
         check!(after > base_offset, OffsetNeverReassigned, "{count} records from {base_offset} end at {after}");
         base_offset

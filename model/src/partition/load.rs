@@ -10,7 +10,7 @@ use crate::cursor::ackset::AckSetRefusal;
 use crate::stream::{Contents, Extent, Key, Outline, StreamRefusal, UnmetCondition};
 
 /// Leaves later appends room to count on.
-const OFFSET_MAX: i64 = i64::MAX / 2;
+pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
 
 impl PartitionMachine {
     pub fn outline(&self) -> Outline {

@@ -13,6 +13,7 @@ use crate::apply::At;
 use crate::check;
 use crate::command::{Flags, Payload, Tag};
 use crate::record::{BatchFacts, BatchKind, LiveBatch, NO_HORIZON};
+use crate::stream::mirror;
 
 /// Bytes in front of the horizons in the first part of the entry.
 const FIXED_BYTES: usize = 24;
@@ -211,7 +212,7 @@ impl PartitionMachine {
         let reaches = to < next || to == next && live.last().is_some_and(|(_, last)| last.next_offset == next);
         let within = from >= 0 && from <= end.max(self.state.log_start) && from < to && reaches;
         let is_stable = to <= self.last_stable_offset();
-        if after != moves {
+        if after != moves || to > mirror::compaction_hold(&self.stream) {
             return Reply::Relocated(false);
         }
         if !within || !is_stable {

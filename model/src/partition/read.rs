@@ -7,7 +7,7 @@ use super::{Clean, DeadBatch, Epoch, Mark, Moved, NO_TIMESTAMP, PartitionMachine
 use crate::command::Payload;
 use crate::planted::{self, Bug};
 use crate::producer::Producers;
-use crate::record::{BatchFacts, LiveBatch, NO_HORIZON};
+use crate::record::{self, BatchFacts, LiveBatch, NO_HORIZON};
 
 /// The entry at which a reader continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,8 +231,10 @@ impl PartitionMachine {
     pub fn walk<'a>(&'a self, index: u64, term: u64, base_offset: i64, payload: &'a Payload) -> Walk<'a> {
         let readable = index <= self.state.applied_index && payload.fits();
         let header = payload.header().ok().filter(|_| readable);
-        let batches = header.and_then(|header| payload.appended(&header)).map_or(&[][..], |appended| appended.batches);
-        Walk { machine: self, index, term, next_offset: base_offset, ordinal: 0, batches }
+        let appended = header.and_then(|header| payload.appended(&header));
+        let is_placed = appended.as_ref().is_some_and(|appended| appended.placement.is_some());
+        let batches = appended.map_or(&[][..], |appended| appended.batches);
+        Walk { machine: self, index, term, next_offset: base_offset, ordinal: 0, batches, is_placed }
     }
 }
 
@@ -245,6 +247,8 @@ pub struct Walk<'a> {
     next_offset: i64,
     ordinal: usize,
     batches: &'a [Bytes],
+    /// Whether the batches have their base offsets in their headers.
+    is_placed: bool,
 }
 
 impl Walk<'_> {
@@ -264,9 +268,12 @@ impl Iterator for Walk<'_> {
             if self.machine.is_dead(self.index, ordinal) {
                 continue;
             }
-            let Ok(facts) = BatchFacts::read(batch) else { continue };
-            let base_offset = self.next_offset;
-            self.next_offset = base_offset.saturating_add(facts.record_count as i64);
+            let facts = if self.is_placed { BatchFacts::read_thinned(batch) } else { BatchFacts::read(batch) };
+            let Ok(facts) = facts else { continue };
+            let placed_at =
+                record::base_offset(batch).filter(|_| self.is_placed && !planted::is(Bug::MirrorClosesGaps));
+            let base_offset = placed_at.unwrap_or(self.next_offset);
+            self.next_offset = base_offset.saturating_add(facts.offset_count());
             if base_offset < self.machine.moved.clean.end {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Applies the commands of a log's stream and named cursors, which may move the log start.
 //! Invariant: the queue's cursor and the stream share one budget, so that a checkpoint holds both.
 
-use super::{Out, PartitionMachine, Reply, Write};
+use super::{Out, PartitionMachine, Reply, Write, mirror};
 use crate::apply::At;
 use crate::command::Payload;
 use crate::cursor::ackset;
@@ -89,6 +89,10 @@ impl PartitionMachine {
                 stream::ledger::apply(&mut self.stream, command, extent);
                 0
             }
+            Command::Mirror(epoch, Named(change)) => {
+                mirror::apply(self, at, epoch, change, out).map_err(StreamRefusal::Mirror)?;
+                0
+            }
             Command::TrimStep(step) => {
                 self.delete_records(context, out, |stream| stream.trim_step(&step, context, rows))?
             }
@@ -96,10 +100,13 @@ impl PartitionMachine {
         Ok(stream::Reply::Changed(changed))
     }
 
-    /// Refuses what a sealed, loading or expired stream forbids, and otherwise makes room for the command.
+    /// Refuses what a sealed, loading, mirrored or expired stream forbids, and otherwise makes room for the command.
     fn prepare(&mut self, command: &Command, at: At, rows: &mut Vec<Row>) -> Result<ApplyContext, StreamRefusal> {
         if self.stream.is_sealed_against(command) {
             return Err(StreamRefusal::Id(stream::UnmetCondition::Sealed.into()));
+        }
+        if stream::mirror::forbids(&self.stream, command) {
+            return Err(StreamRefusal::Id(stream::UnmetCondition::Mirrored.into()));
         }
         let adds = matches!(command, Command::Open { .. } | Command::Deadline(DeadlineCommand::Renew(_)));
         if adds && self.stream.has_expired() {

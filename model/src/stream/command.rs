@@ -9,6 +9,7 @@ use super::{
 };
 use crate::cursor::ackset::{self, Ranges};
 use crate::limits;
+use crate::mirror::{MirrorChange, MirrorRefusal};
 use crate::named::Named;
 
 /// The body of a `Tag::StreamBatch` entry: commands that are applied in order.
@@ -55,6 +56,8 @@ pub enum Command {
     TrimStep(TrimStep),
     /// From storage level 6 on.
     Ledger(LedgerCommand),
+    /// A command of the migration with this epoch. From storage level 6 on.
+    Mirror(u64, Named<MirrorChange>),
 }
 
 /// A command for the ledger, which counts the messages of the named cursors. Each is safe to repeat.
@@ -341,4 +344,6 @@ pub enum StreamRefusal {
     Conflict(ConsumerConflict),
     #[error("a message in the request is not locked by this consumer: the lock may have expired")]
     NotHeld,
+    #[error(transparent)]
+    Mirror(MirrorRefusal),
 }

@@ -86,6 +86,8 @@ pub enum UnmetCondition {
     Sealed,
     #[error("the stream has expired, and is being deleted")]
     Expired,
+    #[error("the topic or stream is read-only during a migration: see `flotilla migrate status`")]
+    Mirrored,
 }
 
 impl From<Condition> for SentCondition {

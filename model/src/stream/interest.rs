@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::ledger::{self, Cause};
-use super::{CursorRef, Extent, RetentionPolicy, StreamState, records};
+use super::{CursorRef, Extent, RetentionPolicy, StreamState, records, upgrade};
 use crate::subject;
 
 /// Which cursors want a new batch.
@@ -62,7 +62,7 @@ impl StreamState {
     /// The trim that the leader owes, once each cursor's filter has seen the records below its offset in `filtered`.
     /// Only the records that all filters have seen count.
     pub fn owed_trim(&self, filtered: &BTreeMap<CursorRef, i64>, extent: Extent) -> Option<i64> {
-        if !self.awaits_filters(extent) {
+        if !self.awaits_filters(extent) || upgrade::is_read_only(self) {
             return None;
         }
 

@@ -365,7 +365,7 @@ pub(crate) fn count_append(stream: &mut StreamState, batch: &[u8], facts: &Batch
         }
     }
     if !is_complete {
-        stream.ledger.edit_head(|head| head.unmarked_below = first + i64::from(facts.record_count));
+        stream.ledger.edit_head(|head| head.unmarked_below = first + facts.offset_count());
     }
 }
 

@@ -1,5 +1,5 @@
 //! Moves the state of a stream into another log that has the same offsets (`partition/load`).
-//! Invariant: what names the entries, bytes or dead-letter targets of the copied log stays behind.
+//! Invariant: what names the entries, bytes, migration or dead-letter targets of the copied log stays behind.
 
 use super::{
     Block, Command, DeadlineCommand, Extent, Key, LedgerCommand, Part, Restored, Row, StreamState, Value, ledger,
@@ -20,7 +20,7 @@ impl StreamState {
                 self.is_loading()
             }
             Command::Ledger(command) => matches!(command, LedgerCommand::Purge { .. }) && self.is_loading(),
-            Command::Reader(_) => self.is_loading(),
+            Command::Reader(_) | Command::Mirror(..) => self.is_loading(),
             Command::Deadline(DeadlineCommand::Renew(_)) => self.limits.is_sealed || self.is_loading(),
             Command::Deadline(DeadlineCommand::Expire(_) | DeadlineCommand::Lift) => false,
             Command::Begin | Command::Keep(_) | Command::Upgrade | Command::BeginLoad(_) | Command::EndLoad(_) => false,
@@ -39,8 +39,10 @@ impl StreamState {
         let is_of_reader = |row: &Row| matches!(row.key, Key::Reader(_) | Key::ReaderAt(_));
         let mut rows: Vec<Row> = self.rows().filter(|row| !is_of_this_log(row) && !is_of_reader(row)).collect();
         for row in &mut rows {
-            if let Some(Value::Set(ackset::Value::Dead(dead))) = &mut row.value {
-                dead.letters = None;
+            match &mut row.value {
+                Some(Value::Set(ackset::Value::Dead(dead))) => dead.letters = None,
+                Some(Value::Upgraded(upgraded)) => upgraded.0.mirror = None,
+                _ => {}
             }
         }
         rows

@@ -4,7 +4,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::index::Indexed;
-use super::{Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId};
+use super::{
+    Block, Condition, Extent, Key, KeyEnd, Replaces, StreamState, TrimStrategy, UnmetCondition, WantedId, upgrade,
+};
 use crate::limits;
 use crate::named::is_default;
 use crate::planted::{self, Bug};
@@ -229,6 +231,9 @@ impl StreamState {
 
     /// Where the log must start for the rules to hold.
     pub(crate) fn kept_from(&self, extent: Extent) -> i64 {
+        if upgrade::is_read_only(self) {
+            return extent.start;
+        }
         if self.limits.retention == RetentionPolicy::Interest && self.own_cursor_count() == 0 {
             return extent.next;
         }
@@ -263,6 +268,9 @@ impl StreamState {
 
     /// Removes those records of the ranges that no cursor but a share group's needs.
     pub(super) fn erase_unwanted(&mut self, ranges: &[(i64, i64)], extent: Extent) {
+        if upgrade::is_read_only(self) {
+            return;
+        }
         let unwanted = self.unwanted(ranges, extent, |cursor| cursor.share().is_none());
         unwanted.runs().for_each(|(from, to)| self.erase(from, to));
     }

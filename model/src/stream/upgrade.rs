@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Extent, Key, StreamState};
 use crate::limits;
+use crate::mirror::Mirror;
 use crate::named::is_default;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,19 @@ pub struct Upgraded {
     /// From this offset on, a deadline may belong to a record that is gone.
     #[serde(default, skip_serializing_if = "is_default")]
     pub orphans_from: Option<i64>,
+    /// From storage level 6 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mirror: Option<Mirror>,
+}
+
+/// `None` if the log was never part of a migration.
+pub fn mirror_state(stream: &StreamState) -> Option<Mirror> {
+    stream.upgraded.as_ref()?.mirror
+}
+
+/// Whether a migration keeps clients from writing.
+pub fn is_read_only(stream: &StreamState) -> bool {
+    mirror_state(stream).is_some_and(|mirror| mirror.is_read_only())
 }
 
 impl StreamState {

@@ -85,6 +85,7 @@ mod dispatch;
 mod key_order;
 mod leases;
 mod maintenance;
+pub mod mirrors;
 mod page;
 mod patterns;
 mod proposals;

@@ -38,4 +38,5 @@ pub mod subjects;
 pub mod tasks;
 pub mod telemetry;
 
+pub use delivery::mirrors;
 pub use run::{Addresses, Door, DoorContext, Doors, Error, Node};

@@ -2,6 +2,7 @@
 //! Never: invents a code that a Kafka broker would not give for the same cause.
 use model::controller::security::Kind;
 use model::machine::{AppendError, TransactionRefusal};
+use model::stream::{IdRefusal, UnmetCondition};
 use node_core::access::Forbidden;
 use node_core::base::Error;
 use node_core::log::InvalidBatch;
@@ -128,6 +129,7 @@ fn append_code(error: AppendError) -> ErrorCode {
         AppendError::InvalidRecord => ErrorCode::InvalidRecord,
         AppendError::Transactional => ErrorCode::InvalidTxnState,
         AppendError::OffsetsExhausted => ErrorCode::KafkaStorageError,
+        AppendError::Id(IdRefusal::Unmet(UnmetCondition::Mirrored)) => ErrorCode::NotEnoughReplicas,
         AppendError::Id(_) => ErrorCode::InvalidRecord,
         AppendError::Transaction(refusal) => match refusal {
             TransactionRefusal::NotOpen | TransactionRefusal::PlainBatch => ErrorCode::InvalidTxnState,

@@ -25,7 +25,7 @@ use super::queue::handle::{Command, ConsumerSync};
 use super::queue::responses::GatewayState;
 use super::queue::sync_state;
 use super::served_log::ServedLog;
-use super::{PEEK_MAX, QueueGateway};
+use super::{PEEK_MAX, QueueGateway, mirrors};
 use crate::rpc::queues::{Request, Response, Unpublished};
 use crate::rpc::streams::{Call, Outcome};
 
@@ -73,6 +73,10 @@ impl RequestHandler for Dispatcher {
                 let is_idle = self.queues.linked(group).is_none_or(|link| link.is_idle());
                 let state = if is_idle { GatewayState::Idle } else { GatewayState::WillSync };
                 bare(ready(state.response()))
+            }
+            Request::Mirror => {
+                let context = self.context.clone();
+                bare(async move { mirrors::serve_peer(&context, group, parts).await })
             }
             request => match self.components_for(group, &request) {
                 Some(components) => serve_led(components, from, request, parts),
@@ -134,7 +138,9 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
             let Ok(to) = log.context.node_logs().offset_of(&log.local, to).await else { return Response::NotHere };
             log.queue_loop.ask(|responder| Command::Seek { to, responder }).await
         }),
-        Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) => bare(ready(Response::NotHere)),
+        Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) | Request::Mirror => {
+            bare(ready(Response::NotHere))
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::{AckSet, CursorId};
 use model::partition::{Extent, PartitionMachine};
 use model::planted::{self, Bug};
-use model::stream::{Command, Cursor, Reply};
+use model::stream::{Command, Cursor, Reply, mirror};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -40,6 +40,8 @@ use crate::rpc::streams::{CallError, Outcome, ReadWatermark};
 /// The longest time for which the leader holds a long poll before responding. Must stay below the 5 s after which a
 /// connection between nodes gives up on a silent peer.
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the work that waits for the cutover of a migration checks whether it may begin.
+pub(crate) const CUTOVER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A replica on this node whose log is served as a queue, as a stream, or to named cursors.
 pub(crate) struct ServedLog {
@@ -191,6 +193,11 @@ impl ServedLog {
     /// Returns whether the whole stream has expired. Expiry is permanent, so even a deposed leader may report it.
     pub(crate) fn has_expired(&self) -> bool {
         self.machine(|machine| machine.stream().has_expired()) == Ok(true)
+    }
+
+    /// Returns whether a migration has made the log read-only, in which case no record and no consumer expires.
+    pub(crate) fn is_mirrored(&self) -> bool {
+        self.machine(|machine| mirror::is_read_only(machine.stream())) == Ok(true)
     }
 
     /// Reads the records at the ascending offsets `wanted`. Stops after about `bytes_max` bytes, but not before the

@@ -9,6 +9,7 @@ use model::cursor::MessageMeta;
 use model::limits::ABORTED_TRANSACTIONS_MAX;
 use model::machine::{AppendError, TransactionRefusal};
 use model::record::BatchFacts;
+use model::stream::{IdRefusal, UnmetCondition, mirror};
 use model::transaction::{self, End, ProducerEpoch, Step};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -27,6 +28,8 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// holds appends, so the actor rejects those first, in their order.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// After a mirror has counted a rejected write, its leader rejects producers for this long without an entry.
+const MIRROR_COUNT_INTERVAL_MS: u64 = 5_000;
 /// Lower in this crate's tests, so that they reach it.
 pub(super) const ABORTED_MAX: usize = if cfg!(test) { 40 } else { ABORTED_TRANSACTIONS_MAX };
 
@@ -46,6 +49,7 @@ impl Log {
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());
         let local = self.appendable(partition)?;
+        check_mirror(self, &local)?;
         if request.begin.is_some() {
             check_aborted_count(&local, &request.batches)?;
         }
@@ -189,6 +193,15 @@ fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), 
         !is_open && machine.aborted_count() >= ABORTED_MAX
     });
     if is_refused == Some(true) { Err(TransactionRefusal::TooMany.into()) } else { Ok(()) }
+}
+
+/// Keeps the retries of producers out of a read-only log, which would store each as a dead batch.
+fn check_mirror(log: &Log, local: &LocalPartition) -> Result<(), AppendError> {
+    let refused_at_ms = local.raft().partition(|machine| mirror::state(machine.stream())?.refused_at_ms).flatten();
+    if refused_at_ms.is_some_and(|at_ms| log.clock.wall_ms().abs_diff(at_ms) < MIRROR_COUNT_INTERVAL_MS) {
+        return Err(IdRefusal::Unmet(UnmetCondition::Mirrored).into());
+    }
+    Ok(())
 }
 
 fn records_in(batch: &Bytes) -> u64 {

@@ -203,6 +203,13 @@ impl Log {
         if before < -1 {
             return Err(out_of_range);
         }
+        let hold = local.raft().partition(|machine| stream::mirror::retention_hold(machine.stream()));
+        let wanted = if before == -1 { bounds.high_watermark } else { before.min(bounds.high_watermark) };
+        if hold.is_some_and(|hold| wanted > hold.max(bounds.log_start)) {
+            let why = "a migration still needs these records: see `flotilla migrate status`";
+            return Err(Error::Unavailable(why.to_owned()));
+        }
+
         let now_ms = self.clock.wall_ms();
         let mut payloads = Vec::new();
         // Retention moves the log start with the same entry, so an announcement keeps consumers from counting a loss.

@@ -30,9 +30,9 @@ impl RemoteError {
 
     /// Whether a stream's rules have rejected a record. Nothing was stored, and an immediate retry fails too.
     pub fn is_stream_rejection(&self) -> bool {
-        use UnmetCondition::{BytesMax, Expired, KeysMax, MessagesMax, NeedsKey, Sealed};
+        use UnmetCondition::{BytesMax, Expired, KeysMax, MessagesMax, Mirrored, NeedsKey, Sealed};
         let Self::Failed(text) = self else { return false };
-        let rejections = [BytesMax, Expired, KeysMax, MessagesMax, NeedsKey, Sealed];
+        let rejections = [BytesMax, Expired, KeysMax, MessagesMax, Mirrored, NeedsKey, Sealed];
         rejections.map(|unmet| unmet.to_string()).contains(text)
     }
 

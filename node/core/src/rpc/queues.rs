@@ -7,9 +7,11 @@ use std::io;
 
 use bytes::Bytes;
 use model::cursor::ackset::{CursorId, Verdict};
+use model::named::Report;
 use model::stream::{IdRefusal, Position, WantedId};
 use serde::{Deserialize, Serialize};
 
+use super::mirrors::{MirrorError, MirrorStatus};
 use super::streams::{Call, CallError, Outcome};
 pub use crate::config::units::SeekTo;
 
@@ -79,6 +81,9 @@ pub enum Request {
     /// Gateway to leader: one step of restoring a stream. The only frame part is an encoded `streams::LoadStep`.
     /// Requires storage level 5.
     Load,
+    /// Any node to leader: one step of a migration. The only frame part is an encoded `mirrors::MirrorStep`. Requires
+    /// storage level 6.
+    Mirror,
 }
 
 /// How the queue treats one message. Times are durations, which the leader applies to its own clock.
@@ -308,6 +313,7 @@ pub enum Response {
     /// Responds to `Append` with one outcome for each message.
     Appended(Vec<Appended>),
     Stream(Result<Outcome, CallError>),
+    Mirror(Box<Report<Result<MirrorStatus, MirrorError>>>),
 }
 
 /// The outcome of appending one message, with the record's position if the publisher has asked for a stream id.

@@ -109,6 +109,7 @@ impl Windows {
             | Command::Keep(_)
             | Command::Upgrade
             | Command::Ledger(_)
+            | Command::Mirror(..)
             | Command::Evict(_)
             | Command::BeginLoad(_)
             | Command::EndLoad(_)

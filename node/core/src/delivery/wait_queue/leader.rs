@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::stream::CursorRef;
+use model::stream::{CursorRef, mirror};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -139,7 +139,7 @@ impl WaitQueues {
         let now_ms = self.log.wall_ms();
         self.log.with_cursor(which, |cursor, machine| {
             let idle = Outlook { due: until_due(cursor, machine, now_ms), unread_at: None, follows_log_after: None };
-            if cursor.pause_at(now_ms).is_some() {
+            if cursor.pause_at(now_ms).is_some() || mirror::withholds_messages(machine.stream()) {
                 return idle;
             }
             if cursor.credit() == 0 {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an allotment only limits the size of a take. No message depends on a wait queue, so a new leader can
 //! start without the queues.
-use model::stream::CursorRef;
+use model::stream::{CursorRef, mirror};
 
 use super::ConsumerLeader;
 use crate::delivery::key_order::windows::{self as ordered, Windows};
@@ -29,7 +29,7 @@ impl ConsumerLeader {
             self.log.with_cursor(which, |cursor, machine| {
                 // No Raft entry marks the end of a pause. An applied index of 0 makes the wait queue consider this
                 // allocation outdated, so a waiter is woken as soon as the pause ends.
-                if cursor.pause_at(now_ms).is_some() {
+                if cursor.pause_at(now_ms).is_some() || mirror::withholds_messages(machine.stream()) {
                     return Supply { count: 0, applied: 0, is_batched: false };
                 }
                 let extent = extent_of(cursor, machine);

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::ConsumerLeader;
 use crate::delivery::leases::millis;
 use crate::delivery::proposals::Result;
+use crate::delivery::served_log::CUTOVER_CHECK_INTERVAL;
 use crate::rpc::streams::{CallError, CursorCall};
 
 /// How often the leader checks a cursor whose inactivity timeout has passed, but which still has waiters.
@@ -136,6 +137,11 @@ impl ConsumerLeader {
     /// waiters or unsent dead letters. Running leases also keep a cursor, except a push consumer whose last subscriber
     /// has left.
     pub(crate) async fn expire(&self, now_ms: i64) -> Result<Duration> {
+        // The clients of a mirrored stream are still at the source, so their inactivity counts from the cutover.
+        if self.log.is_mirrored() {
+            self.usage.lock().used.clear();
+            return Ok(CUTOVER_CHECK_INTERVAL);
+        }
         let expiring: Vec<CursorRef> = self.log.machine(|machine| {
             let all = machine.stream().cursors();
             all.filter_map(|(which, cursor)| cursor.leases()?.expires_ms.map(|_| which)).collect()

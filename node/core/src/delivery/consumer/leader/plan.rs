@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use model::cursor::ackset::Ranges;
 use model::cursor::ackset::keys::Window;
 use model::partition::PartitionMachine;
-use model::stream::{self, Change, Command, Cursor, CursorRef, Leases, Position, Reply, StreamRefusal};
+use model::stream::{self, Change, Command, Cursor, CursorRef, Leases, Position, Reply, StreamRefusal, mirror};
 
 use super::ConsumerLeader;
 use crate::delivery::key_order::windows::{self as ordered, Windows};
@@ -153,7 +153,7 @@ impl ConsumerLeader {
     ) -> Result<(UnreadOffsets, Fetched)> {
         let now_ms = self.log.wall_ms();
         let (unread, due, progress, filter) = self.log.with_cursor(which, |cursor, machine| {
-            if cursor.pause_at(now_ms).is_some() {
+            if cursor.pause_at(now_ms).is_some() || mirror::withholds_messages(machine.stream()) {
                 return (UnreadOffsets::default(), BTreeSet::new(), cursor.progress(), Vec::new());
             }
             let is_repeatable =

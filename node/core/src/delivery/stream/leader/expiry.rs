@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::StreamLeader;
 use crate::delivery::proposals::Result;
+use crate::delivery::served_log::CUTOVER_CHECK_INTERVAL;
 use crate::delivery::{Lifetime, Topology};
 use crate::rpc::streams::{CallError, Outcome};
 
@@ -47,6 +48,7 @@ impl StreamLeader {
                 Some(_) if !raft.knows_end() => {
                     let _the_handle_has_the_sender = news.changed().await;
                 }
+                Some(_) if self.log.is_mirrored() => sleep(CUTOVER_CHECK_INTERVAL).await,
                 // The supervisor stops this loop once the log has left the metadata image.
                 Some(_) if has_expired => {
                     topology.delete(self.log.queue.clone()).await;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::StreamLeader;
 use crate::delivery::RangeBound;
 use crate::delivery::proposals::Result;
+use crate::delivery::served_log::CUTOVER_CHECK_INTERVAL;
 use crate::log::share_pins;
 use crate::rpc::streams::CallError;
 
@@ -31,6 +32,9 @@ impl StreamLeader {
             self.log.context.image.borrow().subject_stream(&self.log.queue).and_then(|stream| stream.limits.age_ms);
         let is_loading = self.log.machine(|machine| machine.stream().is_loading())?;
         let Some(age_ms) = age_ms.filter(|_| !is_loading) else { return Ok(i64::MAX) };
+        if self.log.is_mirrored() {
+            return Ok(CUTOVER_CHECK_INTERVAL.as_millis() as i64);
+        }
         let start = self.log.machine(PartitionMachine::log_start)?;
         let from = start.max(self.cache.lock().aged_below);
         let Some(oldest_ms) =
