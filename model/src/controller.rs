@@ -17,6 +17,7 @@ pub mod image;
 mod indexes;
 pub mod internal;
 mod journal;
+pub mod migrations;
 pub mod nodes;
 pub mod operations;
 pub mod partitions;
@@ -47,6 +48,7 @@ pub use describe::{Described, Source, Synonym};
 pub use features::{FEATURES, Feature, FeatureUpdate, FirstLevel, STORAGE_VERSION, UpdateFeatures};
 pub use image::{Image, Node, Snapshot, Topic};
 pub use journal::Changed;
+use migrations::MigrationCommand;
 pub use nodes::{Endpoint, Registration};
 pub use operations::{Duty, Operate, Operation, OperationKind, OperationState, Progress};
 pub use partitions::{CreatePartitions, MorePartitions};
@@ -108,6 +110,7 @@ pub enum Command {
     SwitchStreams(Named<StreamSwitch>),
     SetArchive(Named<ArchiveSettings>),
     SetQuotas(Named<Vec<QuotaChange>>),
+    Migrate(Named<Box<MigrationCommand>>),
 }
 
 /// The reply to the proposer of a command.
@@ -132,7 +135,7 @@ pub enum Outcome {
     /// Of DeleteTopics.
     Deleted(Vec<Result<DeletedTopic, Error>>),
     /// Of CreatePartitions, AlterConfigs, IncrementalAlterConfigs, AlterReplicas, ReportReplicas, UpdateFeatures,
-    /// Upgrade, Begin, Secure, SwitchStreams, SetArchive and SetQuotas.
+    /// Upgrade, Begin, Secure, SwitchStreams, SetArchive, SetQuotas and Migrate.
     Each(Vec<Result<(), Error>>),
     /// Of AllocateProducerIds.
     ProducerIds(Result<ProducerIdBlock, Error>),
@@ -311,6 +314,7 @@ impl Image {
             Command::SwitchStreams(Named(switch)) => (self.switch_streams(switch), Outcome::Each(vec![Ok(())])),
             Command::SetArchive(Named(settings)) => (self.set_archive(settings), Outcome::Each(vec![Ok(())])),
             Command::SetQuotas(Named(changes)) => any_ok(self.set_quotas(changes), Outcome::Each),
+            Command::Migrate(Named(command)) => any_ok(vec![command.apply(self, now_ms)], Outcome::Each),
             Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
             Command::Operate(operate) => {
                 let result = self.operate(operate, now_ms);

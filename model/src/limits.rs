@@ -65,6 +65,10 @@ pub const IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of metadata above which reassignments, operations and changes of retention are refused too. The margin over
 /// [`IMAGE_BYTES_MAX`] leaves room to repair a full cluster.
 pub const IMAGE_BYTES_LAST: usize = 96 * 1024 * 1024;
+/// Migrations from other brokers that exist at the same time.
+pub const MIGRATIONS_MAX: usize = 16;
+/// Bytes of the notes of one migration: about 1.6 KB for each of 10,000 partitions.
+pub const MIGRATION_NOTES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Entries in the table of quotas. Each change copies the table.
 pub const QUOTAS_MAX: usize = 10_000;
 /// Users of a cluster, and the bytes of one. They come on top of [`IMAGE_BYTES_LAST`], so that a full cluster can still

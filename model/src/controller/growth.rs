@@ -128,6 +128,8 @@ impl Image {
                 .filter(|change| change.sets_any())
                 .map(|change| FRAME_BYTES + stored(&Named(change)))
                 .sum(),
+            // The factor covers what apply adds to the names in the command: epochs, and the side of each group.
+            Command::Migrate(migrate) if migrate.0.grows() => 2 * FRAME_BYTES + 4 * stored(migrate),
             Command::Found { cluster_id, .. } => cluster_id.len(),
             // The cluster cannot work without these commands, and limits on counts bound their size.
             Command::RegisterNode(_)
@@ -138,6 +140,7 @@ impl Image {
             | Command::UpdateFeatures(_)
             | Command::Upgrade(_)
             | Command::Begin(_)
+            | Command::Migrate(_)
             | Command::Secure(_) => 0,
         }
     }
@@ -334,9 +337,11 @@ impl Command {
             },
             Command::AlterConfigs(alter) => each(alter.changes.len()),
             Command::IncrementalAlterConfigs(alter) => each(alter.changes.len()),
-            Command::ReportReplicas(_) | Command::Begin(_) | Command::SwitchStreams(_) | Command::SetArchive(_) => {
-                each(1)
-            }
+            Command::ReportReplicas(_)
+            | Command::Begin(_)
+            | Command::SwitchStreams(_)
+            | Command::SetArchive(_)
+            | Command::Migrate(_) => each(1),
             Command::Secure(Named(changes)) => each(changes.len()),
             Command::SetQuotas(Named(changes)) => each(changes.len()),
             Command::UpdateFeatures(update) | Command::Upgrade(update) => each(update.updates.len()),

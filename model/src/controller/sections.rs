@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Image;
+use super::migrations::Migration;
 use super::quotas::Quotas;
 use super::security::Security;
 use super::topology::{Origin, SubjectStream};
@@ -38,6 +39,9 @@ pub struct Sections {
     /// Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub quotas: Arc<Quotas>,
+    /// By name. Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub migrations: BTreeMap<String, Arc<Migration>>,
 }
 
 /// How often the archive gets a point, and how far back its points reach. Its place is a setting of the nodes.

@@ -59,6 +59,7 @@ impl controller::Command {
             Self::Secure(changes) => highest(changes.0.iter().map(SecurityChange::level)).max(V4),
             Self::SwitchStreams(_) => V4,
             Self::SetArchive(_) => V5,
+            Self::Migrate(_) => V6,
             Self::SetQuotas(changes) => highest(changes.0.iter().map(QuotaChange::level)).max(V5),
             Self::AlterConfigs(alter) => highest(alter.changes.iter().map(|(resource, _)| resource.level())),
             Self::IncrementalAlterConfigs(alter) => highest(alter.changes.iter().map(|change| change.resource.level())),

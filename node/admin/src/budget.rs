@@ -30,7 +30,7 @@ pub struct Budget {
     bodies: Semaphore,
     /// The turns of responses with the bodies of messages.
     messages: Arc<Semaphore>,
-    /// The turns of responses with all bindings.
+    /// The turns of responses with all bindings, or with other large parts of the metadata.
     bindings: Arc<Semaphore>,
     /// The turns of responses with all of JetStream's consumers.
     jetstream: Arc<Semaphore>,
@@ -50,7 +50,7 @@ impl Budget {
             "/jsz" => Some(self.jetstream.clone()),
             _ if request.method() != Method::GET => None,
             "/v1/bindings" | "/api/bindings" | "/api/bindings/{vhost}" => Some(self.bindings.clone()),
-            "/v1/manifest" | "/api/definitions" | "/api/definitions/{vhost}" => Some(self.bindings.clone()),
+            "/v1/migrations" | "/v1/manifest" | "/api/definitions" | "/api/definitions/{vhost}" => Some(self.bindings.clone()),
             _ => None,
         }
     }

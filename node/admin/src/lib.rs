@@ -20,6 +20,7 @@ mod leaders;
 mod listener;
 mod management;
 mod manifest;
+mod migrations;
 mod monitor;
 mod named_cursors;
 mod nats;

@@ -9,6 +9,7 @@ use axum::{Json, Router};
 use model::controller::security::Role;
 use node_core::access::{AccessKind, RequiredAccess};
 use node_core::manifest::{APPLY_ACCESS, EXPORT_ACCESS};
+use node_core::migrations::{MIGRATE_ACCESS, STEPS_BYTES_MAX};
 use node_core::rooms::Rooms;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -17,7 +18,7 @@ use utoipa_axum::routes;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
-use super::{archive, connections, manifest, quotas};
+use super::{archive, connections, manifest, migrations, quotas};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
     transactions, users,
@@ -69,7 +70,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
         .with_state(rooms)
 }
 
-fn groups() -> [(RequiredAccess, Group); 10] {
+fn groups() -> [(RequiredAccess, Group); 11] {
     [
         (RequiredAccess::VIEW, viewing()),
         (RequiredAccess::READ_MESSAGES, reading_messages()),
@@ -77,6 +78,7 @@ fn groups() -> [(RequiredAccess, Group); 10] {
         (RequiredAccess::OPERATE, operating()),
         (RequiredAccess::new(Role::Admin, AccessKind::Change), beginning_copies()),
         (RequiredAccess::new(Role::Admin, AccessKind::Use), backing_up()),
+        (MIGRATE_ACCESS, migrating()),
         (APPLY_ACCESS, Group::new().routes(routes!(manifest::apply))),
         (EXPORT_ACCESS, Group::new().routes(routes!(manifest::export))),
         (RequiredAccess::SEE_SECURITY, seeing_security()),
@@ -99,6 +101,7 @@ fn viewing() -> Group {
         .routes(routes!(monitor::findings))
         .routes(routes!(monitor::history))
         .routes(routes!(archive::status))
+        .routes(routes!(migrations::list))
         .routes(routes!(monitor::list_consumers))
         .routes(routes!(describe::cluster))
         .routes(routes!(describe::nodes))
@@ -217,6 +220,14 @@ fn backing_up() -> Group {
         .routes(routes!(backups::stand_in))
         .routes(routes!(backups::read))
         .routes(routes!(backups::end))
+}
+
+fn migrating() -> Group {
+    Group::new()
+        .routes(routes!(migrations::change))
+        .routes(routes!(migrations::progress))
+        .routes(routes!(migrations::steps))
+        .route_layer(DefaultBodyLimit::max(STEPS_BYTES_MAX))
 }
 
 fn seeing_security() -> Group {

@@ -24,6 +24,7 @@ mod log_limit;
 pub mod manifest;
 pub mod message;
 pub mod metrics;
+pub mod migrations;
 pub mod monitor;
 pub mod peer;
 pub mod queues;

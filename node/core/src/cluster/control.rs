@@ -244,6 +244,7 @@ fn may_repeat(command: &Command) -> bool {
         | Command::CreatePartitions(_)
         | Command::IncrementalAlterConfigs(_)
         | Command::Secure(_)
+        | Command::Migrate(_)
         | Command::Place { .. } => false,
     }
 }

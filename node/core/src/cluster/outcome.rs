@@ -28,7 +28,7 @@ outcomes! {
 }
 
 /// The result of a command with one item.
-pub(super) fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
+pub(crate) fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
     let [result] = results.try_into().map_err(|results: Vec<T>| unexpected(&results))?;
     Ok(result)
 }

@@ -1,0 +1,239 @@
+//! The command that changes a migration. Invariant: a command takes effect as a whole or not at all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MigratedTopic, Migration, MigrationSource, RunReport, Side};
+use crate::controller::{Code, Error, Image};
+use crate::limits::{MIGRATION_NOTES_BYTES_MAX, MIGRATIONS_MAX};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationCommand {
+    pub name: String,
+    /// If set, the migration must have this epoch.
+    pub epoch: Option<u64>,
+    pub change: MigrationChange,
+    pub notes: Vec<NoteChange>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigrationChange {
+    /// Creates the migration, or raises its epoch.
+    Start(MigrationSource),
+    /// Assigns the epochs of the new topics, and leaves known topics unchanged.
+    Add(BTreeMap<String, MigratedTopic>),
+    Decide {
+        topics: Vec<CheckedTopic>,
+        groups: Vec<String>,
+        side: Side,
+        copies_back: bool,
+    },
+    /// Forgets released topics, and deletes those whose records the source has. `ends` also forgets the migration.
+    Remove {
+        topics: Vec<CheckedTopic>,
+        ends: bool,
+    },
+    Progress(Option<RunReport>),
+}
+
+/// A topic as it was when the proposer checked its partitions. The command is rejected if the topic has changed since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedTopic {
+    pub name: String,
+    pub epoch: u64,
+    pub partitions: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NoteChange {
+    pub key: String,
+    /// `None` deletes the note.
+    pub value: Option<String>,
+    /// Whether the note's current value must be `expected`.
+    pub compares: bool,
+    pub expected: Option<String>,
+}
+
+impl NoteChange {
+    pub fn set(key: impl Into<String>, value: Option<String>) -> Self {
+        Self { key: key.into(), value, compares: false, expected: None }
+    }
+
+    /// A compare-and-set.
+    pub fn swap(key: impl Into<String>, expected: Option<String>, value: Option<String>) -> Self {
+        Self { key: key.into(), value, compares: true, expected }
+    }
+}
+
+fn conflict(message: String) -> Error {
+    Error::new(Code::InvalidUpdateVersion, message)
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(Code::InvalidRequest, message)
+}
+
+impl MigrationCommand {
+    /// Whether the command needs room in the metadata. A full cluster must still be able to end a migration, and the
+    /// proposer bounds the size of a report.
+    pub(in crate::controller) fn grows(&self) -> bool {
+        self.notes.iter().any(|note| note.value.is_some())
+            || match &self.change {
+                MigrationChange::Start(_) | MigrationChange::Add(_) => true,
+                MigrationChange::Decide { groups, .. } => !groups.is_empty(),
+                MigrationChange::Remove { .. } | MigrationChange::Progress(_) => false,
+            }
+    }
+
+    /// After an error, the caller must discard `draft`.
+    pub(in crate::controller) fn apply(self, draft: &mut Image, now_ms: i64) -> Result<(), Error> {
+        let Self { name, epoch, change, notes } = self;
+        let mut migration = match (draft.settings.sections.migrations.get(&name), &change) {
+            (Some(known), _) => Migration::clone(known),
+            (None, MigrationChange::Start(source)) => Migration::new(draft, &name, source, now_ms)?,
+            (None, _) => return Err(Error::new(Code::ResourceNotFound, format!("there is no migration {name}"))),
+        };
+        if epoch.is_some_and(|epoch| epoch != migration.epoch) {
+            let message = format!("a newer `flotilla migrate run` has taken over the migration {name}");
+            return Err(Error::new(Code::DuplicateRegistration, message));
+        }
+        migration.change_notes(notes)?;
+
+        let has_ended = matches!(change, MigrationChange::Remove { ends: true, .. });
+        match change {
+            MigrationChange::Start(source) => migration.start(draft, source, now_ms)?,
+            MigrationChange::Add(topics) => migration.add(draft, topics)?,
+            MigrationChange::Decide { topics, groups, side, copies_back } => {
+                topics.iter().try_for_each(|topic| migration.decide(draft, topic, side, copies_back))?;
+                Arc::make_mut(&mut migration.groups).extend(groups.into_iter().map(|group| (group, side)));
+            }
+            MigrationChange::Remove { topics, .. } => {
+                topics.iter().try_for_each(|topic| migration.remove(draft, topic))?;
+            }
+            MigrationChange::Progress(Some(report)) => {
+                migration.report = report;
+                migration.reported_ms = now_ms;
+            }
+            MigrationChange::Progress(None) => {}
+        }
+
+        let migrations = &mut Arc::make_mut(&mut Arc::make_mut(&mut draft.settings).sections).migrations;
+        if !has_ended {
+            migrations.insert(name, Arc::new(migration));
+        } else if let Some(topic) = migration.topics.keys().next() {
+            return Err(conflict(format!("topic {topic} has just joined the migration: try again")));
+        } else {
+            migrations.remove(&name);
+        }
+        Ok(())
+    }
+}
+
+impl Migration {
+    fn new(image: &Image, name: &str, source: &MigrationSource, now_ms: i64) -> Result<Self, Error> {
+        if image.settings.sections.migrations.len() >= MIGRATIONS_MAX {
+            return Err(invalid(format!(
+                "a cluster can have at most {MIGRATIONS_MAX} migrations: finish or abort one"
+            )));
+        }
+        let cluster_id = image.cluster_id.clone();
+        Ok(Self { name: name.to_owned(), source: source.clone(), cluster_id, started_ms: now_ms, ..Self::default() })
+    }
+
+    fn start(&mut self, image: &Image, source: MigrationSource, now_ms: i64) -> Result<(), Error> {
+        if source.identity != self.source.identity {
+            return Err(invalid(format!(
+                "the migration {} began with the source '{}', but {} has the identity '{}': use the original source, \
+                 or finish or abort the migration",
+                self.name, self.source.identity, source.url, source.identity
+            )));
+        }
+        self.source = source;
+        self.epoch = image.version + 1;
+        self.report = RunReport { problems: std::mem::take(&mut self.report.problems), ..RunReport::default() };
+        self.reported_ms = now_ms;
+        Ok(())
+    }
+
+    fn add(&mut self, image: &Image, topics: BTreeMap<String, MigratedTopic>) -> Result<(), Error> {
+        for (name, topic) in topics {
+            if image.topic(&name).is_none_or(|current| current.id != topic.id) {
+                return Err(conflict(format!("topic {name} was deleted")));
+            }
+            let mut migrations = image.settings.sections.migrations.values();
+            match migrations.find(|other| other.topics.get(&name).is_some_and(|known| known.id == topic.id)) {
+                Some(owner) if owner.name == self.name => {}
+                Some(owner) => return Err(invalid(format!("topic {name} belongs to the migration {}", owner.name))),
+                None => {
+                    Arc::make_mut(&mut self.topics).insert(name, MigratedTopic { epoch: image.version + 1, ..topic });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn unchanged(&mut self, image: &Image, checked: &CheckedTopic) -> Result<&mut MigratedTopic, Error> {
+        let partitions = |id| image.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
+        Arc::make_mut(&mut self.topics)
+            .get_mut(&checked.name)
+            .filter(|topic| topic.epoch == checked.epoch && partitions(topic.id) == checked.partitions)
+            .ok_or_else(|| conflict(format!("another command has just changed topic {}: try again", checked.name)))
+    }
+
+    fn decide(&mut self, image: &Image, checked: &CheckedTopic, side: Side, copies_back: bool) -> Result<(), Error> {
+        let topic = self.unchanged(image, checked)?;
+        if !topic.side.leads_to(side) {
+            return Err(invalid(format!("topic {} cannot go from '{}' to '{side}'", checked.name, topic.side)));
+        }
+        if side == Side::Flotilla {
+            // A hold that was released cannot return, because retention may have deleted records since.
+            topic.copies_back =
+                copies_back && (topic.copies_back || matches!(topic.side, Side::Source | Side::Returned));
+            topic.was_writable = true;
+        }
+        topic.side = side;
+        topic.epoch = image.version + 1;
+        Ok(())
+    }
+
+    fn remove(&mut self, draft: &mut Image, checked: &CheckedTopic) -> Result<(), Error> {
+        let topic = self.unchanged(draft, checked)?;
+        match (draft.topic_by_id(topic.id).cloned(), topic.side) {
+            (None, _) | (_, Side::Released) => {}
+            (Some(mirror), Side::Source | Side::Returned) => draft.remove_topic(&mirror),
+            (Some(_), Side::Flotilla | Side::Returning) => {
+                return Err(invalid(format!("topic {} may have records that the source lacks", checked.name)));
+            }
+        }
+        Arc::make_mut(&mut self.topics).remove(&checked.name);
+        Ok(())
+    }
+
+    fn change_notes(&mut self, changes: Vec<NoteChange>) -> Result<(), Error> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        for NoteChange { key, value, compares, expected } in changes {
+            if compares && self.note(&key) != expected.as_deref() {
+                return Err(conflict(format!(
+                    "another command has just changed the migration's note {key}: try again"
+                )));
+            }
+            let notes = Arc::make_mut(&mut self.notes);
+            match value {
+                Some(value) => notes.insert(key, value.into()),
+                None => notes.remove(&key),
+            };
+        }
+
+        if self.notes.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MIGRATION_NOTES_BYTES_MAX {
+            return Err(invalid(format!(
+                "the progress of the migration would exceed {} MiB: migrate fewer topics at a time",
+                MIGRATION_NOTES_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+}
