@@ -67,6 +67,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         ],
     ),
     ("manifest", &["base", "access", "cluster", "delivery", "queues", "subjects", "rooms"]),
+    ("migrations", &["base", "access", "cluster", "delivery"]),
     ("listening", &["base", "cluster"]),
     ("kafka", &["message", "base", "access", "log", "cluster", "groups", "delivery", "shares", "listening"]),
     ("amqp", &["message", "base", "access", "cluster", "delivery", "queues", "listening"]),
@@ -76,7 +77,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         "admin",
         &[
             "message", "base", "access", "log", "cluster", "groups", "delivery", "queues", "subjects", "backup",
-            "archive", "monitor", "rooms", "manifest",
+            "archive", "monitor", "rooms", "manifest", "migrations",
         ],
     ),
     ("console", &["message", "base", "access", "log", "cluster", "groups", "delivery", "queues", "monitor", "rooms"]),
@@ -87,7 +88,7 @@ const ROOMS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "message", "base", "access", "cluster", "groups", "delivery", "queues", "backup", "archive", "monitor",
-            "admin", "client", "bench", "manifest",
+            "admin", "client", "bench", "manifest", "migrations",
         ],
     ),
 ];

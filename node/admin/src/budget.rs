@@ -50,7 +50,9 @@ impl Budget {
             "/jsz" => Some(self.jetstream.clone()),
             _ if request.method() != Method::GET => None,
             "/v1/bindings" | "/api/bindings" | "/api/bindings/{vhost}" => Some(self.bindings.clone()),
-            "/v1/migrations" | "/v1/manifest" | "/api/definitions" | "/api/definitions/{vhost}" => Some(self.bindings.clone()),
+            "/v1/migrations" | "/v1/manifest" | "/api/definitions" | "/api/definitions/{vhost}" => {
+                Some(self.bindings.clone())
+            }
             _ => None,
         }
     }

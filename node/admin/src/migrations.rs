@@ -82,7 +82,9 @@ pub async fn steps(
 ) -> Result<Json<Vec<StepResult>>, Problem> {
     let body = body.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
     let steps = migrations::decode_steps(&body).ok_or_else(|| {
-        Problem::bad_request("the body does not contain valid steps: use the `flotilla` binary of the cluster's version")
+        Problem::bad_request(
+            "the body does not contain valid steps: use the `flotilla` binary of the cluster's version",
+        )
     })?;
     drop(body);
     Ok(Json(Box::pin(migrations::steps(&rooms.cluster, &caller, &name, steps)).await?))

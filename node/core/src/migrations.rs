@@ -28,7 +28,7 @@ use model::named::Named;
 use crate::access::{AccessError, AccessKind, Caller, Permit, RequiredAccess};
 use crate::base::{self, PartitionRef};
 use crate::cluster::{Cluster, outcome};
-use crate::mirrors::{self, MirrorError, MirrorStep};
+use crate::delivery::mirrors::{self, MirrorError, MirrorStep};
 pub use actions::change;
 pub use api::*;
 

@@ -11,6 +11,7 @@ pub mod clients;
 pub mod cursors;
 pub mod digests;
 pub mod limits;
+pub mod migrations;
 pub mod mirrors;
 pub mod questions;
 pub mod queues;

@@ -132,6 +132,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         }
         Question::State => Answered::State(cluster.state_here()),
         Question::NearLimits => Answered::NearLimits(Report(rooms.monitor.near_limits_here())),
+        Question::Migrations => Answered::Migrations(Report(crate::monitor::migrations_here(cluster))),
         Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
         Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
         Question::DiskContents => {

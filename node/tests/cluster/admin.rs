@@ -256,6 +256,7 @@ async fn every_answer_is_what_the_document_says() {
             path.replace("{topic}", "t").replace("{partition}", "1").replace("{node}", "1").replace("{id}", "1");
         let filled = filled.replace("{verb}", "pause").replace("{group}", "g").replace("{index}", "0");
         let filled = filled.replace("{offset}", "0").replace("{user}", "ann");
+        let filled = filled.replace("/migrations/{name}", "/migrations/none");
         let filled = filled
             .replace("{queue}", if path.ends_with("{queue}") { "none" } else { "q" })
             .replace("{exchange}", "none")
@@ -291,7 +292,7 @@ async fn every_answer_is_what_the_document_says() {
             seen += 1;
         }
     }
-    assert_eq!(seen, 130, "a page more or less: say so here");
+    assert_eq!(seen, 134, "a page more or less: say so here");
     node.stop().await;
 }
 

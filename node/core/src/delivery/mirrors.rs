@@ -156,7 +156,7 @@ async fn commit(local: &LocalPartition, payloads: Vec<Payload>) -> Result<()> {
     Ok(())
 }
 
-fn status_of(machine: &PartitionMachine) -> MirrorStatus {
+pub(crate) fn status_of(machine: &PartitionMachine) -> MirrorStatus {
     let hold = stream::mirror::retention_hold(machine.stream());
     let held_bytes = match machine.locate(hold) {
         Some(point) => machine.state().log_bytes.saturating_sub(point.position),

@@ -22,6 +22,7 @@ use crate::rpc::cursors::{
 };
 use crate::rpc::digests::{NodeDigests, ReplicaDigests};
 use crate::rpc::limits::LimitUsage;
+use crate::rpc::migrations::LedMirrors;
 use crate::rpc::questions::{
     Answered, Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
@@ -77,6 +78,7 @@ fn questions() {
             DiskContents: Question::DiskContents;
             TenantSizes: Question::TenantSizes;
             NearLimits: Question::NearLimits;
+            Migrations: Question::Migrations;
         });
     });
 }
@@ -126,8 +128,13 @@ fn answers() {
             Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
             DiskContents: Answered::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
             NearLimits: Answered::NearLimits(Report(vec![limit_usage()]));
+            Migrations: Answered::Migrations(Report([("old".to_owned(), led_mirrors())].into()));
         });
     });
+}
+
+fn led_mirrors() -> LedMirrors {
+    LedMirrors { partitions: 3, held_bytes: 1 << 33, refusing_topics: ["orders".to_owned()].into() }
 }
 
 fn limit_usage() -> LimitUsage {

@@ -123,6 +123,8 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     drop(metrics.health.days_left.get_or_create(&CertificateLabel::default()));
     drop(metrics.health.disk_quota_limit.get_or_create(&DiskQuotaLabel::default()));
     drop(metrics.health.disk_quota_used.get_or_create(&DiskQuotaLabel::default()));
+    drop(metrics.health.migrations.copy_back_lag.get_or_create(&MigrationLabel::default()));
+    drop(metrics.health.migrations.copy_back_topics.get_or_create(&MigrationLabel::default()));
     drop(metrics.health.refused.get_or_create(&ListenerLabel { listener: "kafka" }));
     drop(metrics.health.findings.get_or_create(&FindingLabel::default()));
     let encoded = metrics.encode();

@@ -62,7 +62,9 @@ impl Action<'_> {
     async fn start(&mut self, source: MigrationSource) -> Result {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
-            return refuse(format!("a migration's name must have 1 to {NAME_BYTES_MAX} letters, digits or any of ._:-"));
+            return refuse(format!(
+                "a migration's name must have 1 to {NAME_BYTES_MAX} letters, digits or any of ._:-"
+            ));
         }
         if source.url.contains(['@', '?']) || source.url.contains(char::is_control) {
             return refuse("the URL of the source must not contain credentials, a query or control characters");
@@ -86,7 +88,10 @@ impl Action<'_> {
             if migration.topics.get(&name).is_none_or(|known| known.id != topic.id) {
                 let was_writable = side == Side::Flotilla;
                 let id = topic.id;
-                new.insert(name, MigratedTopic { id, identity, side, epoch: 0, copies_back: was_writable, was_writable });
+                new.insert(
+                    name,
+                    MigratedTopic { id, identity, side, epoch: 0, copies_back: was_writable, was_writable },
+                );
             }
         }
 

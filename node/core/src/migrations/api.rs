@@ -15,7 +15,7 @@ use bytes::Bytes;
 use model::controller::migrations::{Migration, MigrationSource, NoteChange, RunReport, Side};
 use serde::{Deserialize, Serialize};
 
-use crate::mirrors::{MirrorError, MirrorStatus, MirrorStep};
+use crate::delivery::mirrors::{MirrorError, MirrorStatus, MirrorStep};
 
 /// The largest body of a request.
 pub const STEPS_BYTES_MAX: usize = model::limits::ENTRY_BYTES_MAX;

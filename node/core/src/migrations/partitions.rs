@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{CONCURRENCY, MigratedTopic, MigrationError, Side};
 use crate::base::{Base, PartitionRef};
-use crate::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
+use crate::delivery::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
 
 /// Long enough for a new partition to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -140,6 +140,8 @@ impl Partition<'_> {
             (MirrorPhase::Open, _) => vec![MirrorChange::Open { end, copies_back }],
             (MirrorPhase::Frozen, MirrorPhase::Released) => vec![MirrorChange::Adopt, MirrorChange::Freeze],
             (MirrorPhase::Frozen, _) => vec![MirrorChange::Freeze],
+            // An ordinary log needs the epoch too, or a delayed `Begin` could make it a mirror without a migration.
+            (MirrorPhase::Released, MirrorPhase::Released) => vec![MirrorChange::Adopt, MirrorChange::Release],
             (MirrorPhase::Released, _) => vec![MirrorChange::Release],
         }
     }

@@ -106,10 +106,29 @@ pub enum Finding {
     LongTransaction { held: HeldPartition },
     /// Authorization is enabled but not strict, so the cluster allows some requests that no ACL allows.
     LenientRules,
+    /// A migration has stopped copying a log, or has found a gap or a conflict.
+    MigrationStopped { notice: MigrationNotice },
+    /// `flotilla migrate run` has not reported for 30 seconds.
+    MigrationUnattended { notice: MigrationNotice },
+    /// A read-only topic of a migration has rejected a write within the last 10 minutes.
+    MigrationWritesRefused { notice: MigrationNotice },
+    /// A migration is in progress.
+    MigrationRunning { notice: MigrationNotice },
     /// A node is drained.
     Drained { node: u32 },
     /// A node is decommissioned but not yet removed.
     Leaving { node: u32 },
+}
+
+/// A health finding about a migration from another broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+pub struct MigrationNotice {
+    /// The name of the migration.
+    pub migration: String,
+    /// The description of the finding.
+    pub message: String,
+    /// What to do.
+    pub advice: String,
 }
 
 /// What findings of one variant share.
@@ -121,7 +140,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 31] = [
+pub(super) const MEASURED: [FindingKind; 34] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -153,6 +172,9 @@ pub(super) const MEASURED: [FindingKind; 31] = [
     warning("share_group_blocked"),
     warning("long_transaction"),
     warning("lenient_rules"),
+    warning("migration_stopped"),
+    warning("migration_unattended"),
+    warning("migration_writes_refused"),
 ];
 
 const fn problem(name: &'static str) -> FindingKind {
@@ -212,6 +234,10 @@ impl Finding {
             Self::ShareGroupBlocked { .. } => warning("share_group_blocked"),
             Self::LongTransaction { .. } => warning("long_transaction"),
             Self::LenientRules => warning("lenient_rules"),
+            Self::MigrationStopped { .. } => warning("migration_stopped"),
+            Self::MigrationUnattended { .. } => warning("migration_unattended"),
+            Self::MigrationWritesRefused { .. } => warning("migration_writes_refused"),
+            Self::MigrationRunning { .. } => FindingKind { name: "migration_running", severity: Severity::Note },
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
             Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
         }
@@ -307,6 +333,10 @@ impl Finding {
                  NATS streams"
                     .to_owned()
             }
+            Self::MigrationStopped { notice }
+            | Self::MigrationUnattended { notice }
+            | Self::MigrationWritesRefused { notice }
+            | Self::MigrationRunning { notice } => notice.message.clone(),
             Self::Drained { node } => format!("node {node} is drained"),
             Self::Leaving { node } => format!("node {node} is decommissioned but not yet removed"),
         }
@@ -372,6 +402,10 @@ impl Finding {
                 "After you finalize the upgrade, add the permissions that `flotilla acl missing` lists, and run \
                  `flotilla acl mode closed` again."
             }
+            Self::MigrationStopped { notice }
+            | Self::MigrationUnattended { notice }
+            | Self::MigrationWritesRefused { notice }
+            | Self::MigrationRunning { notice } => notice.advice.as_str(),
             Self::Drained { node } => {
                 return format!("To let the node lead partitions again, run `flotilla node undrain {node}`.");
             }

@@ -15,6 +15,7 @@ use super::Monitor;
 use super::archive::archive_findings;
 use super::disk_quotas::{disk_quota_findings, show_disk_quotas};
 use super::finding::{Finding, MEASURED, Severity};
+use super::migrations::{migration_findings, show_migrations};
 use super::racks::rack_findings;
 use crate::cluster::{NodeFault, NodeReport};
 use crate::metrics::{FindingLabel, NodeLabel};
@@ -35,15 +36,17 @@ impl Monitor {
     }
 
     pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
-        let (nodes, mut reported, low_disks, limits, mut leaderless) = tokio::join!(
+        let (nodes, mut reported, low_disks, limits, mut leaderless, migrations) = tokio::join!(
             self.cluster.nodes_with_state(),
             Box::pin(self.reported_findings()),
             self.low_disks(),
             Box::pin(self.limit_findings()),
-            self.leaderless_after_elections()
+            self.leaderless_after_elections(),
+            Box::pin(migration_findings(self))
         );
         reported.extend(low_disks);
         reported.extend(limits);
+        reported.extend(migrations);
         leaderless.retain(|group| self.is_still_leaderless(*group));
 
         let findings = self.judge(&nodes, &leaderless, reported);
@@ -111,6 +114,7 @@ impl Monitor {
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         reported.extend(archive_findings(&archive));
         reported.extend(self.show_limits());
+        reported.extend(show_migrations(self));
         reported.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });

@@ -33,6 +33,10 @@ impl Finding {
             Self::BoundReached { .. } => "#a-queue-or-cursor-has-reached-a-limit",
             Self::ShareGroupBlocked { .. } => "#a-share-group-receives-no-records",
             Self::LongTransaction { .. } => "#an-open-transaction-blocks-consumers",
+            Self::MigrationStopped { .. }
+            | Self::MigrationUnattended { .. }
+            | Self::MigrationWritesRefused { .. }
+            | Self::MigrationRunning { .. } => "#a-migration-is-in-progress",
             Self::LenientRules => "#authorization-is-not-strict",
             Self::Drained { .. } | Self::Leaving { .. } => "#a-node-is-drained-or-decommissioned",
         })

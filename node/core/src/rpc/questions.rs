@@ -18,6 +18,7 @@ use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
 use super::digests::NodeDigests;
 use super::limits::LimitUsage;
+use super::migrations::MigrationTotals;
 use super::queues::QueueStats;
 use super::security::NodeSecurity;
 use super::tools;
@@ -122,6 +123,8 @@ pub enum Question {
     TenantSizes,
     /// The nearly reached limits of the metadata, of the receiver, and of the logs that it leads.
     NearLimits,
+    /// The partitions of each migration that the receiver leads.
+    Migrations,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -175,6 +178,7 @@ pub enum Answered {
     Frames(Option<Frames>),
     DiskContents(Report<DiskContents>),
     NearLimits(Report<Vec<LimitUsage>>),
+    Migrations(Report<MigrationTotals>),
 }
 
 /// The version and resource usage of a node. A value is null if the operating system does not provide it.
@@ -382,7 +386,7 @@ impl Question {
                 ArchiveQuestion::BeginGeneration => V19,
             },
             Self::Backup(..) => V18,
-            Self::DiskContents | Self::TenantSizes | Self::NearLimits => V19,
+            Self::DiskContents | Self::TenantSizes | Self::NearLimits | Self::Migrations => V19,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

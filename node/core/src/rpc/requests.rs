@@ -18,6 +18,7 @@ use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
 use super::digests::NodeDigests;
 use super::limits::LimitUsage;
+use super::migrations::MigrationTotals;
 use super::questions::{self, Answered, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
 use super::security::NodeSecurity;
@@ -310,6 +311,10 @@ requests! {
     NearLimits {} -> Vec<LimitUsage>, Reads within 2_000 ms {
         Question::NearLimits;
         Answered::NearLimits(near) => near.0
+    }
+    Migrations {} -> MigrationTotals, Reads within 2_000 ms {
+        Question::Migrations;
+        Answered::Migrations(totals) => totals.0
     }
     ReachedBounds {} -> Vec<ReachedBound>, Reads within 2_000 ms {
         Question::ReachedBounds;
