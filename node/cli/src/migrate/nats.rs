@@ -1,5 +1,186 @@
-//! Migration from NATS.
+//! Migration from NATS: streams, and with them key-value buckets and object stores.
+//!
+//! A message's offset is its sequence less one, so sequences and revisions stay the same. The source only gets requests
+//! that list, describe and get. Streams and consumers are created through Flotilla's NATS port, which validates them as
+//! it does for any client, and verification reads through that port too. Consumers are copied at the cutover, because a
+//! mirror delivers nothing and there is no copy back.
 
-pub async fn run(_context: &super::Context, _verb: &super::Verb) -> anyhow::Result<std::process::ExitCode> {
-    anyhow::bail!("this build cannot migrate from NATS")
+mod api;
+mod assess;
+mod client;
+mod cutover;
+mod messages;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
+use model::controller::topology::{DEFAULT_VHOST, topic_name};
+use node_core::config::Secret;
+use serde_json::{Value, json};
+
+use super::args::is_selected;
+use super::source::{Bounds, Chunk, Fault, Log, Moved, Outcomes, Partition, Position, Positions, Side, Source};
+use super::{Context, Verb, ledger::Ledger};
+use api::{NO_STREAM, Stream, optional};
+pub use assess::assess;
+use client::Client;
+use messages::Reader;
+
+const CHUNK_BYTES: usize = 1 << 20;
+/// NATS lists each deleted sequence. An old key in a busy bucket can be followed by billions of them.
+const LISTED_DELETIONS_MAX: u64 = 100_000;
+
+pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
+    let mut login = crate::credentials::for_clients();
+    if context.vhost != DEFAULT_VHOST {
+        let (name, password) = login.user.unwrap_or_else(|| (String::new(), Secret::new("")));
+        login.user = Some((format!("{}:{name}", context.vhost), password));
+    }
+    let flotilla = Client::new(context.target_addresses().await?, login);
+    let source = Client::new(context.source.addresses.clone(), context.source.credentials.clone());
+    Box::pin(super::drive(&Nats { context, source, flotilla }, context, verb)).await
+}
+
+struct Nats<'a> {
+    context: &'a Context,
+    source: Client,
+    flotilla: Client,
+}
+
+impl Nats<'_> {
+    fn client(&self, side: Side) -> &Client {
+        match side {
+            Side::Source => &self.source,
+            Side::Flotilla => &self.flotilla,
+        }
+    }
+
+    fn reader<'a>(&'a self, side: Side, stream: &'a str) -> Reader<'a> {
+        Reader { client: self.client(side), side, stream }
+    }
+
+    /// Gives the mirror the configuration of the original. An unchanged configuration causes no write.
+    async fn update(&self, original: &Stream, mirror: &Stream, is_sealed: bool) -> Result<()> {
+        let mut config = original.portable_config();
+        config["sealed"] = is_sealed.into();
+        // Flotilla counts sizes differently, and would delete the oldest messages of a full stream at the cutover.
+        if let Some(limit) = original.limit("max_bytes") {
+            config["max_bytes"] = limit.max(mirror.state.bytes).into();
+        }
+        self.flotilla.call::<Value>(&format!("STREAM.UPDATE.{}", original.name()), &config).await.map(drop)
+    }
+}
+
+impl Source for Nats<'_> {
+    const HAS_WAY_BACK: bool = false;
+
+    async fn identity(&self) -> Result<String> {
+        // A server's id changes with each start. Connecting still reports a wrong address or password at once.
+        self.source.server_info().await?;
+        Ok(String::new())
+    }
+
+    async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
+        let streams = self.client(side).streams().await?;
+        let logs = streams.iter().filter(|stream| is_selected(only, stream.name())).map(|stream| Log {
+            name: stream.name().to_owned(),
+            identity: stream.created.clone(),
+            partitions: 1,
+            is_sparse: true,
+            tombstone_retention: None,
+        });
+        Ok(logs.collect())
+    }
+
+    fn topic_name(&self, log: &str) -> String {
+        topic_name(&self.context.vhost, log)
+    }
+
+    async fn define(&self, to: Side, log: &Log) -> Result<()> {
+        ensure!(to == Side::Flotilla, "a NATS source is never changed");
+        let original = self.source.stream(&log.name).await?;
+        match optional(self.flotilla.stream(&log.name).await, NO_STREAM)? {
+            Some(mirror) => self.update(&original, &mirror, mirror.config["sealed"] == true).await,
+            None => self.flotilla.create_stream(&original).await.map(drop),
+        }
+    }
+
+    async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
+        let streams = join_all(partitions.iter().map(|partition| self.client(side).stream(&partition.log))).await;
+        let bounds = |Stream { state, .. }| Bounds { start: state.start(), stable_end: state.end, end: state.end };
+        let outcomes = streams.into_iter().map(|stream| stream.map(bounds).map_err(Fault::Retry));
+        partitions.iter().cloned().zip(outcomes).collect()
+    }
+
+    async fn read(&self, side: Side, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk> {
+        let mut outcomes = Outcomes::new();
+        let mut bytes = 0;
+        for (partition, range) in ranges {
+            let chunk = self.reader(side, &partition.log).read(range.clone(), bytes_max - bytes).await;
+            bytes += chunk.iter().flat_map(|chunk| &chunk.batches).map(|batch| batch.bytes().len()).sum::<usize>();
+            outcomes.insert(partition.clone(), chunk);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        outcomes
+    }
+
+    async fn deleted(&self, partition: &Partition, copied: Range<i64>) -> Result<Vec<Range<i64>>> {
+        let name = &partition.log;
+        let mirror = self.flotilla.stream(name).await?.state;
+        let state = self.source.stream(name).await?.state;
+        let is_same = state.start() == mirror.start() && state.num_deleted == mirror.num_deleted;
+        if state.num_deleted == 0 || is_same {
+            return Ok(Vec::new());
+        }
+        if state.num_deleted > LISTED_DELETIONS_MAX {
+            // Reading the whole stream is worthwhile only if the mirror is known to have too many messages.
+            let range = if mirror.messages > state.messages { copied } else { 0..0 };
+            return self.reader(Side::Source, name).gaps(range).await;
+        }
+
+        let stream: Stream = self.source.call(&format!("STREAM.INFO.{name}"), &json!({"deleted_details": true})).await?;
+        let mut sequences = stream.state.deleted;
+        sequences.retain(|sequence| copied.start < *sequence && *sequence <= copied.end);
+        sequences.sort_unstable();
+        Ok(sequences.chunk_by(|a, b| *a == b - 1).map(|run| run[0] - 1..run[run.len() - 1]).collect())
+    }
+
+    async fn positions(&self, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>> {
+        let mut groups = BTreeMap::new();
+        for log in logs {
+            let consumers = self.client(side).consumers(log).await?;
+            for consumer in consumers.iter().filter(|consumer| consumer.is_copied() || consumer.has_clients()) {
+                // A worker can be busy while one pending message holds the position.
+                let detail = format!("{} {}", consumer.delivered.consumer_seq, consumer.num_ack_pending);
+                let position = Position { offset: consumer.position(), detail };
+                let partition = Partition { log: log.clone(), index: 0 };
+                groups.insert(format!("{log}/{}", consumer.name), Positions::from([(partition, position)]));
+            }
+        }
+        Ok(groups)
+    }
+
+    async fn write_positions(&self, _to: Side, group: &str, _positions: &Positions) -> Result<()> {
+        anyhow::bail!("the consumer {group} moves only with its stream")
+    }
+
+    async fn has_members(&self, side: Side, group: &str) -> Result<bool> {
+        let (stream, name) = group.split_once('/').context("a consumer moves with its stream: omit --group")?;
+        let consumers = self.client(side).consumers(stream).await?;
+        Ok(consumers.iter().any(|consumer| consumer.name == name && consumer.has_clients()))
+    }
+
+    async fn before_cutover(&self, log: &Log) -> Result<()> {
+        Box::pin(self.prepare(&log.name)).await
+    }
+
+    async fn append_late(&self, _ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64> {
+        ensure!(to == Side::Flotilla, "messages cannot be copied back to NATS");
+        Box::pin(self.publish_late(&moved.partition.log, moved.cutover_end)).await
+    }
 }

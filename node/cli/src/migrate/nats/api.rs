@@ -1,0 +1,210 @@
+//! The JetStream API, as far as a migration needs it. Invariant: a list is complete, or the request fails.
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use wire::nats::Message;
+
+use super::client::Client;
+
+pub const NO_MESSAGE: u32 = 10037;
+pub const NO_STREAM: u32 = 10059;
+/// Flotilla refuses these fields of a stream, and a copy needs neither: it keeps the sequences, and each consumer has
+/// already inherited its limits.
+pub const DROPPED_FIELDS: [&str; 2] = ["first_seq", "consumer_limits"];
+
+/// An error response of JetStream.
+#[derive(Debug, Deserialize, thiserror::Error)]
+#[error("{description}")]
+pub struct Refusal {
+    pub code: u16,
+    #[serde(default)]
+    pub err_code: u32,
+    #[serde(default)]
+    description: String,
+}
+
+#[derive(Deserialize)]
+pub struct Stream {
+    pub config: Value,
+    pub created: String,
+    pub state: State,
+}
+
+#[derive(Deserialize)]
+pub struct State {
+    pub messages: u64,
+    pub bytes: u64,
+    first_seq: i64,
+    /// The last sequence, which is the offset after the last message.
+    #[serde(rename = "last_seq")]
+    pub end: i64,
+    #[serde(default)]
+    pub num_deleted: u64,
+    /// Sequences. Only listed on request.
+    #[serde(default)]
+    pub deleted: Vec<i64>,
+}
+
+#[derive(Deserialize)]
+pub struct Consumer {
+    pub name: String,
+    pub config: Value,
+    pub delivered: Progress,
+    pub ack_floor: Progress,
+    pub num_ack_pending: u64,
+    pub num_pending: u64,
+    num_waiting: u64,
+    #[serde(default)]
+    push_bound: bool,
+}
+
+#[derive(Deserialize)]
+pub struct Progress {
+    pub consumer_seq: u64,
+    pub stream_seq: i64,
+}
+
+impl State {
+    /// The offset of the first message.
+    pub fn start(&self) -> i64 {
+        (self.first_seq.max(1) - 1).min(self.end)
+    }
+}
+
+impl Stream {
+    pub fn name(&self) -> &str {
+        self.config["name"].as_str().unwrap_or_default()
+    }
+
+    pub fn limit(&self, field: &str) -> Option<u64> {
+        self.config[field].as_u64().filter(|limit| *limit > 0)
+    }
+
+    /// Whether a message can replace earlier ones of its subject, as in a bucket.
+    pub fn is_indexed(&self) -> bool {
+        self.limit("max_msgs_per_subject").is_some() || self.config["allow_rollup_hdrs"] == true
+    }
+
+    /// The configuration with which Flotilla creates the stream.
+    pub fn portable_config(&self) -> Value {
+        let mut config = without_server_metadata(&self.config);
+        if let Some(fields) = config.as_object_mut() {
+            fields.retain(|name, _| name != "sealed" && !DROPPED_FIELDS.contains(&name.as_str()));
+        }
+        config
+    }
+}
+
+impl Consumer {
+    /// False for a watcher or an ordered consumer, which its client creates again.
+    pub fn is_copied(&self) -> bool {
+        self.config["durable_name"].is_string() || self.config["ack_policy"] != "none"
+    }
+
+    pub fn has_clients(&self) -> bool {
+        self.num_waiting > 0 || self.push_bound
+    }
+
+    /// The offset from which the consumer continues. NATS does not tell which messages above the floor are pending.
+    pub fn position(&self) -> i64 {
+        let finished = if self.num_ack_pending == 0 { &self.delivered } else { &self.ack_floor };
+        // The floor is 0 until the first acknowledgement.
+        let start = self.config["opt_start_seq"].as_i64().unwrap_or(0).saturating_sub(1);
+        finished.stream_seq.max(start.min(self.delivered.stream_seq))
+    }
+}
+
+/// An application that declares its stream or consumer again does not send the metadata that nats-server has added.
+fn without_server_metadata(config: &Value) -> Value {
+    let mut config = config.clone();
+    if let Some(Value::Object(metadata)) = config.get_mut("metadata") {
+        metadata.retain(|key, _| !key.starts_with("_nats."));
+    }
+    config
+}
+
+/// Decodes a response. An error response becomes a [`Refusal`].
+pub fn decode<T: DeserializeOwned>(response: &[u8]) -> Result<T> {
+    let response: Value = serde_json::from_slice(response).context("the response of JetStream is not JSON")?;
+    if let Some(error) = response.get("error") {
+        return Err(Refusal::deserialize(error)?.into());
+    }
+    serde_json::from_value(response).context("the response of JetStream has an unexpected form")
+}
+
+/// Turns the refusal with the code `absent` into `None`.
+pub fn optional<T>(result: Result<T>, absent: u32) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.err_code == absent) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl Client {
+    pub async fn call<T: DeserializeOwned>(&self, operation: &str, body: &Value) -> Result<T> {
+        let subject = format!("$JS.API.{operation}");
+        let body = body.to_string();
+        let request = Message { subject: &subject, payload: body.as_bytes(), ..Message::default() };
+        decode(&self.pipeline(&[request]).await?[0]).context(subject)
+    }
+
+    pub async fn stream(&self, name: &str) -> Result<Stream> {
+        self.call(&format!("STREAM.INFO.{name}"), &json!({})).await
+    }
+
+    pub async fn streams(&self) -> Result<Vec<Stream>> {
+        self.list("STREAM.LIST", "streams").await
+    }
+
+    pub async fn consumers(&self, stream: &str) -> Result<Vec<Consumer>> {
+        self.list(&format!("CONSUMER.LIST.{stream}"), "consumers").await
+    }
+
+    pub async fn create_stream(&self, original: &Stream) -> Result<Stream> {
+        self.call(&format!("STREAM.CREATE.{}", original.name()), &original.portable_config()).await
+    }
+
+    /// Creates or updates the consumer. It keeps its deliver policy, which its application states at each start.
+    pub async fn put_consumer(&self, stream: &str, original: &Consumer) -> Result<Consumer> {
+        let request = json!({"stream_name": stream, "config": without_server_metadata(&original.config)});
+        self.call(&format!("CONSUMER.CREATE.{stream}.{}", original.name), &request).await
+    }
+
+    async fn list<T: DeserializeOwned>(&self, operation: &str, field: &str) -> Result<Vec<T>> {
+        let mut all = Vec::new();
+        let mut first_total = None;
+        loop {
+            let page: Value = self.call(operation, &json!({"offset": all.len()})).await?;
+            ensure!(page["missing"][0].is_null(), "these {field} do not respond: {}", page["missing"]);
+            let total = page["total"].as_u64().context("a list of JetStream has no total")?;
+            ensure!(*first_total.get_or_insert(total) == total, "the {field} changed while they were listed");
+
+            let items = Option::<Vec<T>>::deserialize(&page[field])?.unwrap_or_default();
+            ensure!(!items.is_empty() || total == 0, "only {} of {total} {field} were listed", all.len());
+            all.extend(items);
+            if all.len() as u64 >= total {
+                return Ok(all);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_continues_before_its_first_pending_message() {
+        for (pending, floor, start, position) in [(0, 3, 0, 9), (2, 3, 0, 3), (2, 0, 8, 7), (0, 0, 50, 9)] {
+            let consumer = json!({
+                "name": "c", "config": {"opt_start_seq": start},
+                "delivered": {"consumer_seq": 5, "stream_seq": 9},
+                "ack_floor": {"consumer_seq": 0, "stream_seq": floor},
+                "num_ack_pending": pending, "num_pending": 0, "num_waiting": 0,
+            });
+            assert_eq!(serde_json::from_value::<Consumer>(consumer).unwrap().position(), position);
+        }
+    }
+}

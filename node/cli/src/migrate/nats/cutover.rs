@@ -1,0 +1,118 @@
+//! What only a cutover does: it copies the consumers of a stream, and appends the messages of a forgotten publisher.
+//! Invariant: a consumer never continues after a message that it has not finished at the source.
+
+use anyhow::{Context, Result, ensure};
+use node_core::message::BATCH_BYTES_MAX;
+use node_core::message::nats::MESSAGE_ID;
+use serde_json::{Value, json};
+use wire::kafka::batch::Record;
+use wire::nats::{Headers, Message};
+
+use super::api::{Consumer, Stream, decode};
+use super::{CHUNK_BYTES, Nats};
+use crate::migrate::source::Side;
+use crate::output::{counted, warn};
+use crate::{post, segment};
+
+impl Nats<'_> {
+    /// Gives a complete mirror its consumers and its final configuration. Can be repeated.
+    pub(super) async fn prepare(&self, name: &str) -> Result<()> {
+        let mirror = self.flotilla.stream(name).await?;
+        let original = self.source.stream(name).await?;
+        ensure!(
+            mirror.state.messages >= original.state.messages,
+            "the stream {name} has {} messages at the source, and only {} in Flotilla. If its publishers have \
+             stopped, copy it again with `flotilla migrate abort --stream {name}`",
+            original.state.messages,
+            mirror.state.messages
+        );
+
+        self.update(&original, &mirror, original.config["sealed"] == true).await?;
+        if let Some(limit) = original.limit("max_bytes").filter(|limit| *limit < mirror.state.bytes) {
+            warn(format!("{name}: max_bytes is raised from {limit} to {}, so that the copy fits", mirror.state.bytes));
+        }
+        for consumer in self.source.consumers(name).await?.iter().filter(|consumer| consumer.is_copied()) {
+            let copied = self.copy_consumer(&original, consumer).await;
+            copied.with_context(|| format!("cannot copy the consumer {name}/{}", consumer.name))?;
+        }
+        Ok(())
+    }
+
+    async fn copy_consumer(&self, stream: &Stream, original: &Consumer) -> Result<()> {
+        let name = stream.name();
+        self.flotilla.put_consumer(name, original).await?;
+        // A work queue holds only unfinished messages, and its consumers begin at its start.
+        if stream.config["retention"] == "workqueue" {
+            return Ok(());
+        }
+        // A consumer that waits for a future sequence is already in its place.
+        let position = original.position();
+        if position > stream.state.end && original.config["opt_start_seq"] == position.saturating_add(1) {
+            return Ok(());
+        }
+
+        let [log, cursor, vhost] = [name, &original.name, &self.context.vhost].map(segment);
+        let path = format!("/v1/cursors/{log}/{cursor}/seek?vhost={vhost}");
+        let moved: Value = post(&self.context.admin, &path, &json!({"to": {"offset": position}})).await?.json()?;
+        let placed = moved["offset"].as_i64().context("the response has no offset")?;
+        let skipped = self.reader(Side::Flotilla, name).read(position..placed, 1).await?;
+        ensure!(skipped.batches.is_empty(), "it was placed after sequence {placed} instead of {position}");
+
+        let copies = format!("CONSUMER.INFO.{name}.{}", original.name);
+        let unread = self.flotilla.call::<Consumer>(&copies, &json!({})).await?.num_pending;
+        let group = format!("{name}/{}", original.name);
+        if unread > original.num_pending {
+            let repeated = counted(unread - original.num_pending, "message");
+            warn(format!("{group} continues after sequence {position}, and receives up to {repeated} again"));
+        } else if unread < original.num_pending {
+            warn(format!("{group} has {unread} unread messages, while NATS counts {}", original.num_pending));
+        }
+        Ok(())
+    }
+
+    /// Publishes the source's messages from the offset `from` on to Flotilla, and returns their number.
+    pub(super) async fn publish_late(&self, name: &str, from: i64) -> Result<u64> {
+        let stream = self.source.stream(name).await?;
+        let end = stream.state.end;
+        let remedy = format!("publish the sequences {} to {end} of {name} yourself", from + 1);
+        ensure!(from >= end || !stream.is_indexed(), "a late message could replace a newer one: {remedy}");
+        ensure!(from >= end || stream.config["no_ack"] != true, "the stream confirms no publish: {remedy}");
+
+        let mut count = 0;
+        let mut next = from;
+        while next < end {
+            let chunk = self.reader(Side::Source, name).read(next..end, CHUNK_BYTES).await?;
+            ensure!(chunk.next > next, "the stream {name} ends before sequence {end}");
+            for batch in &chunk.batches {
+                for record in batch.records(BATCH_BYTES_MAX)? {
+                    self.publish(name, record?).await?;
+                    count += 1;
+                }
+            }
+            next = chunk.next;
+        }
+        Ok(count)
+    }
+
+    async fn publish(&self, stream: &str, record: Record) -> Result<()> {
+        let sequence = record.offset + 1;
+        let mut headers = Headers::default().with("Nats-Expected-Stream", stream);
+        // With an id, a repeated command stores no second copy within the duplicate window.
+        if !record.headers.names().any(|name| name == MESSAGE_ID.as_bytes()) {
+            headers = headers.with(MESSAGE_ID, format!("flotilla-late-{sequence}-{}", record.timestamp_ms));
+        }
+        // The source has already judged the publisher's conditions.
+        let is_condition = |name: &[u8]| name.starts_with(b"Nats-Expected-") || name.starts_with(b"Nats-Batch-");
+        for header in record.headers.filter(|header| !is_condition(&header.key)) {
+            headers = headers.with(header.key, header.value.unwrap_or_default());
+        }
+
+        let subject = str::from_utf8(record.key.as_deref().unwrap_or_default())?;
+        let payload = record.value.as_deref().unwrap_or_default();
+        let message = Message { subject, reply: "", headers: &headers.build(), payload };
+        let responses = self.flotilla.pipeline(&[message]).await?;
+        let stored: Value = decode(&responses[0]).with_context(|| format!("cannot append sequence {sequence}"))?;
+        ensure!(stored["stream"] == stream, "a subscriber of {subject} answered before the stream {stream}");
+        Ok(())
+    }
+}

@@ -1,0 +1,167 @@
+//! Reads the messages of a stream as records, without a consumer, which would change what an interest stream keeps.
+//! Invariant: an offset counts as a gap only if the server was asked for the next message from there, and skipped it.
+
+use std::ops::Range;
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use node_core::message::{ENVELOPE, marked};
+use serde::Deserialize;
+use serde_json::json;
+use wire::compression::Compression;
+use wire::kafka::batch::{Batch, BatchBuilder};
+use wire::nats::{Message, fields};
+
+use super::api::{NO_MESSAGE, decode, optional};
+use super::client::Client;
+use crate::migrate::source::{Chunk, Fault, Side};
+
+/// The most requests in flight.
+const WINDOW_MAX: usize = 64;
+/// Bounds the duration of one read, even if gaps keep the window small.
+const ROUNDS_MAX: usize = 128;
+
+#[derive(Deserialize)]
+struct Found {
+    message: Stored,
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    subject: String,
+    seq: i64,
+    time: String,
+    #[serde(default)]
+    hdrs: String,
+    #[serde(default)]
+    data: String,
+}
+
+/// How Flotilla shows a subject or a header name that NATS clients may be unable to parse. All text is base64.
+#[derive(Deserialize)]
+struct Envelope {
+    key: String,
+    headers: Vec<(String, String)>,
+}
+
+impl Stored {
+    /// Builds the batch that a publish of this message to Flotilla would store.
+    fn to_batch(&self, side: Side) -> Result<Batch> {
+        let mut subject = self.subject.clone().into_bytes();
+        let block = BASE64.decode(&self.hdrs)?;
+        let mut headers: Vec<_> = fields(&block).map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
+        if let Some((_, text)) = headers.pop_if(|(name, _)| side == Side::Flotilla && name == ENVELOPE) {
+            let envelope: Envelope = serde_json::from_slice(&text)?;
+            subject = BASE64.decode(envelope.key)?;
+            headers.clear();
+            for (name, value) in envelope.headers {
+                headers.push((BASE64.decode(name)?, BASE64.decode(value)?));
+            }
+        }
+
+        // Flotilla rounds the times of messages up, as it does with the start times of consumers.
+        let time: jiff::Timestamp = self.time.parse()?;
+        let time_ms = time.as_millisecond() + i64::from(time.subsec_nanosecond() % 1_000_000 > 0);
+        let headers: Vec<_> = headers.iter().map(|(name, value)| (&name[..], Some(&value[..]))).collect();
+        let mut builder = marked(BatchBuilder::new(Compression::None));
+        builder.push_with_headers(time_ms, Some(&subject), Some(&BASE64.decode(&self.data)?), &headers);
+        let batch = Batch::take(&mut builder.build()?)?;
+        Ok(Batch::take(&mut batch.placed(self.seq - 1, 0))?)
+    }
+}
+
+pub struct Reader<'a> {
+    pub client: &'a Client,
+    pub side: Side,
+    pub stream: &'a str,
+}
+
+impl Reader<'_> {
+    /// Reads from the start of `range`, and stops at its end or after about `bytes_max`.
+    pub async fn read(&self, range: Range<i64>, bytes_max: usize) -> Result<Chunk, Fault> {
+        // Beyond the end, "no message" would not mean that the message is deleted.
+        let end = range.end.min(self.client.stream(self.stream).await?.state.end);
+        let mut chunk = Chunk { batches: Vec::new(), next: range.start };
+        let mut bytes_left = bytes_max.max(1);
+        let mut window = 1;
+        for _ in 0..ROUNDS_MAX {
+            if chunk.next >= end || bytes_left == 0 {
+                break;
+            }
+            let earlier = chunk.batches.len();
+            match self.extend(&mut chunk, window, end).await {
+                Ok(()) => {}
+                Err(fault) if chunk.next == range.start => return Err(fault),
+                Err(_) => break,
+            }
+
+            // All requests within a gap return the same message, so the window follows the number of new ones.
+            let sizes = chunk.batches[earlier..].iter().map(|batch| batch.bytes().len());
+            bytes_left = bytes_left.saturating_sub(sizes.clone().sum());
+            window = (2 * sizes.len()).min(bytes_left / sizes.max().unwrap_or(1)).clamp(1, WINDOW_MAX);
+        }
+        Ok(chunk)
+    }
+
+    /// Asks for the next message from each of `window` offsets, and adds those below `end` to the chunk.
+    async fn extend(&self, chunk: &mut Chunk, window: usize, end: i64) -> Result<(), Fault> {
+        let offsets = (chunk.next..end).take(window);
+        let subject = format!("$JS.API.STREAM.MSG.GET.{}", self.stream);
+        let body = |offset: i64| json!({"seq": offset + 1, "next_by_subj": ">"}).to_string();
+        let bodies: Vec<String> = offsets.clone().map(body).collect();
+        let request = Message { subject: &subject, ..Message::default() };
+        let requests: Vec<_> = bodies.iter().map(|body| Message { payload: body.as_bytes(), ..request }).collect();
+
+        for (offset, response) in offsets.zip(self.client.pipeline(&requests).await?) {
+            if offset < chunk.next {
+                continue;
+            }
+            let Some(Found { message }) = optional(decode(&response), NO_MESSAGE)? else {
+                self.check_empty(offset..end).await?;
+                chunk.next = end;
+                break;
+            };
+            if message.seq <= offset {
+                return Err(Fault::Record { offset, reason: format!("the server returned sequence {}", message.seq) });
+            }
+            if message.seq <= end {
+                let damaged = |error| Fault::Record { offset: message.seq - 1, reason: format!("{error:#}") };
+                chunk.batches.push(message.to_batch(self.side).map_err(damaged)?);
+            }
+            chunk.next = message.seq.min(end);
+        }
+        Ok(())
+    }
+
+    /// nats-server also answers "no message" if it cannot read one, so the stream's last message must confirm that
+    /// none follows.
+    async fn check_empty(&self, range: Range<i64>) -> Result<()> {
+        let last = self.client.call(&format!("STREAM.MSG.GET.{}", self.stream), &json!({"last_by_subj": ">"})).await;
+        let last = optional::<Found>(last, NO_MESSAGE).context("cannot read the last message")?;
+        ensure!(
+            last.is_none_or(|last| last.message.seq <= range.start),
+            "the server returned no message from sequence {} on, although the stream has one",
+            range.start + 1
+        );
+        Ok(())
+    }
+
+    /// Finds the gaps in `range` by reading all of its messages.
+    pub async fn gaps(&self, range: Range<i64>) -> Result<Vec<Range<i64>>> {
+        let mut gaps = Vec::new();
+        let mut next = range.start;
+        while next < range.end {
+            let chunk = self.read(next..range.end, super::CHUNK_BYTES).await?;
+            ensure!(chunk.next > next, "the stream {} ends before sequence {}", self.stream, range.end);
+            for offset in chunk.batches.iter().map(|batch| batch.header().base_offset).chain([chunk.next]) {
+                if next < offset {
+                    gaps.push(next..offset);
+                }
+                next = offset + 1;
+            }
+            next = chunk.next;
+        }
+        Ok(gaps)
+    }
+}
