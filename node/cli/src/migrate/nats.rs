@@ -143,7 +143,8 @@ impl Source for Nats<'_> {
             return self.reader(Side::Source, name).gaps(range).await;
         }
 
-        let stream: Stream = self.source.call(&format!("STREAM.INFO.{name}"), &json!({"deleted_details": true})).await?;
+        let stream: Stream =
+            self.source.call(&format!("STREAM.INFO.{name}"), &json!({"deleted_details": true})).await?;
         let mut sequences = stream.state.deleted;
         sequences.retain(|sequence| copied.start < *sequence && *sequence <= copied.end);
         sequences.sort_unstable();

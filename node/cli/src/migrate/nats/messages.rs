@@ -134,13 +134,12 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// nats-server also answers "no message" if it cannot read one, so the stream's last message must confirm that
-    /// none follows.
+    /// nats-server also answers "no message" if it cannot read one, so the last message must not be in `range`.
     async fn check_empty(&self, range: Range<i64>) -> Result<()> {
         let last = self.client.call(&format!("STREAM.MSG.GET.{}", self.stream), &json!({"last_by_subj": ">"})).await;
         let last = optional::<Found>(last, NO_MESSAGE).context("cannot read the last message")?;
         ensure!(
-            last.is_none_or(|last| last.message.seq <= range.start),
+            last.is_none_or(|last| last.message.seq <= range.start || last.message.seq > range.end),
             "the server returned no message from sequence {} on, although the stream has one",
             range.start + 1
         );
