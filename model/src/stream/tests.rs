@@ -7,6 +7,7 @@ mod deletion;
 mod leases;
 mod load;
 mod markers;
+mod mirrors;
 mod naive;
 mod ranged;
 mod readers;

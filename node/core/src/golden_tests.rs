@@ -4,6 +4,7 @@ mod backups;
 mod control;
 mod frames;
 mod membership;
+mod mirrors;
 mod progress;
 mod questions;
 mod queues;

@@ -14,6 +14,7 @@ mod hung_disks;
 mod inspecting;
 mod lag;
 mod markers;
+mod mirrors;
 mod moving;
 mod operations;
 mod peers;

@@ -7,6 +7,7 @@ mod controller;
 mod coordinator;
 mod cursors;
 mod deadlines;
+mod mirrors;
 mod replay;
 mod transactions;
 mod upgraded;
@@ -65,6 +66,8 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-transactions", transactions::steps),
     ("5/log-transactions-with-readers", transactions::with_readers),
     ("6/log-ledger", upgraded::ledger),
+    ("6/log-mirrored-topic", mirrors::topic),
+    ("6/log-mirrored-bucket", mirrors::bucket),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -105,6 +108,7 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Delete(_),
             Command::TrimStep(_),
             Command::Ledger(_),
+            Command::Mirror(..),
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
             Command::Change(_, Change::Seek(_)),
@@ -143,6 +147,7 @@ fn assert_refusals_are_covered(coverage: &Coverage) {
         StreamRefusal::NotOwnTopic,
         StreamRefusal::Invalid(_),
         StreamRefusal::NotHeld,
+        StreamRefusal::Mirror(_),
         StreamRefusal::Conflict(ConsumerConflict::ConsumersMax),
         StreamRefusal::Conflict(ConsumerConflict::Unfiltered),
         StreamRefusal::Conflict(ConsumerConflict::Overlap),
@@ -159,6 +164,7 @@ fn assert_refusals_are_covered(coverage: &Coverage) {
         StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::NeedsKey)),
         StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Sealed)),
         StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)),
+        StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Mirrored)),
     ], except StreamRefusal::StreamFull | StreamRefusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(UnmetCondition::KeysMax)));
 }
 

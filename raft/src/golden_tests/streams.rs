@@ -127,6 +127,7 @@ fn commands() {
                 delete(pending, DeletePolicy::OnlyAcknowledged);
             TrimStep: Command::TrimStep(step);
             Ledger: Command::Ledger(LedgerCommand::Start), Command::Ledger(LedgerCommand::Purge { before: Some(300) });
+            Mirror: Command::Mirror(2, Named(model::mirror::MirrorChange::Begin));
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };

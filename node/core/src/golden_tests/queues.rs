@@ -3,12 +3,14 @@ use std::fmt::Debug;
 
 use model::GroupId;
 use model::cursor::ackset::{CursorId, Reason, Verdict};
+use model::named::Report;
 use model::stream::{IdRefusal, WantedId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::streams::AT;
 use super::{Golden, check, variants};
+use crate::rpc::mirrors::MirrorStatus;
 use crate::rpc::queues::{
     Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
     QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
@@ -79,6 +81,7 @@ fn requests() {
                 Request::Append(vec![(OPTIONS, Some(trimming))]);
             Stream: Request::Stream(Call::Describe);
             Load: Request::Load;
+            Mirror: Request::Mirror;
         });
         variants!(golden, SeekTo {
             Start: SeekTo::Start;
@@ -120,6 +123,7 @@ fn responses() {
             Full: Response::Full;
             Appended: Response::Appended(vec![Ok(Some(AT)), Ok(None), Err(Unpublished::Full)]);
             Stream: Response::Stream(Ok(Outcome::Changed(1))), Response::Stream(Err(CallError::Retry));
+            Mirror: Response::Mirror(Box::new(Report(Ok(MirrorStatus::default()))));
         });
         variants!(golden, Unpublished {
             Full: Unpublished::Full;

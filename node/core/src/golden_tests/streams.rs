@@ -229,6 +229,7 @@ fn outcomes() {
             Invalid: StreamRefusal::Invalid(model::cursor::ackset::AckSetRefusal::OutOfRange);
             Conflict: StreamRefusal::Conflict(ConsumerConflict::Overlap);
             NotHeld: StreamRefusal::NotHeld;
+            Mirror: StreamRefusal::Mirror(model::mirror::MirrorRefusal::NotMirror);
         });
         variants!(golden, ConsumerConflict {
             ConsumersMax: ConsumerConflict::ConsumersMax;
@@ -259,6 +260,7 @@ fn refusals_of_appends(golden: &mut Golden) {
         NeedsKey: UnmetCondition::NeedsKey;
         Sealed: UnmetCondition::Sealed;
         Expired: UnmetCondition::Expired;
+        Mirrored: UnmetCondition::Mirrored;
     });
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use model::command::Payload;
 use model::cursor::{MessageMeta, Once};
 use model::mirror::{MirrorRefusal, Placement};
+use model::partition::NO_TIMESTAMP;
 use model::record::BatchFacts;
 use model::stream::{Condition, StreamLimits, WantedId};
 use wire::kafka::batch::{Batch, BatchError, Marker};
@@ -85,7 +86,8 @@ impl Packer {
             return Err(MirrorRefusal::Misplaced { offset: to }.into());
         }
         if to > self.end {
-            let marker = Batch::take(&mut GAP_MARKER.build(self.now_ms)).map_err(|error| invalid(to, error))?;
+            // A timestamp could be later than those of the next records, and would mislead a search by time.
+            let marker = Batch::take(&mut GAP_MARKER.build(NO_TIMESTAMP)).map_err(|error| invalid(to, error))?;
             self.batches.push(marker.placed(to - 1, -1));
         }
         self.close_entry();
