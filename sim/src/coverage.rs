@@ -68,6 +68,7 @@ pub const SOMETIMES: &[&str] = &[
     "message outlived a requeue storm",
     "message passed under a quota",
     "consumer hung beyond its timeout",
+    "migration finished",
     "publisher without confirms was held up",
     "move cancelled or replaced",
     "move finished",

@@ -60,6 +60,8 @@ pub enum Workload {
     Quotas,
     /// AMQP publishers exhaust a disk quota. It runs only where `--workloads` names it.
     DiskQuota,
+    /// A source with gaps is migrated into a topic and a stream.
+    Mirror,
 }
 
 pub type Workloads = BTreeSet<Workload>;
@@ -68,7 +70,7 @@ impl Workload {
     /// How many of a hundred seeds draw the workload.
     fn percent(self) -> u64 {
         match self {
-            Self::Deposed | Self::Grants => 100,
+            Self::Deposed | Self::Grants | Self::Mirror => 100,
             Self::Log => 75,
             Self::Backups => 60,
             Self::Table | Self::Admins | Self::Groups | Self::Queues | Self::Transactions => 50,
@@ -83,7 +85,10 @@ impl Workload {
 
     /// Whether a seed that draws only such workloads gets `log` too.
     fn needs_company(self) -> bool {
-        matches!(self, Self::Backups | Self::Deposed | Self::Restores | Self::Shares | Self::Archive | Self::Quotas)
+        matches!(
+            self,
+            Self::Backups | Self::Deposed | Self::Restores | Self::Shares | Self::Archive | Self::Quotas | Self::Mirror
+        )
     }
 
     /// Whether its checkers hold while clocks differ by most of a minute. The delays and ages of other workloads may
@@ -91,7 +96,14 @@ impl Workload {
     fn bears_skew(self) -> bool {
         matches!(
             self,
-            Self::Locks | Self::Log | Self::Admins | Self::Backups | Self::Deposed | Self::Archive | Self::Quotas
+            Self::Locks
+                | Self::Log
+                | Self::Admins
+                | Self::Backups
+                | Self::Deposed
+                | Self::Archive
+                | Self::Quotas
+                | Self::Mirror
         )
     }
 }
@@ -172,7 +184,7 @@ pub fn old(seed: u64) -> Workloads {
         Workload::Logins => is_closed,
         Workload::Backups | Workload::Deposed | Workload::Restores | Workload::Grants | Workload::Locks => false,
         Workload::Transactions | Workload::Shares | Workload::Archive | Workload::Quotas => false,
-        Workload::DiskQuota => false,
+        Workload::DiskQuota | Workload::Mirror => false,
     };
     Workload::value_variants().iter().copied().filter(is_drawn).collect()
 }

@@ -31,7 +31,16 @@ pub struct RoomCalls(pub mpsc::Sender<RoomCall>);
 impl RoomCalls {
     /// Returns the result of `work`; false if no node runs, or the node ends or is late.
     pub async fn succeeds(&self, work: impl FnOnce(Rooms) -> BoxFuture<'static, bool> + 'static) -> bool {
-        let (reply, response) = oneshot::channel::<bool>();
+        self.ask(CALL_TIMEOUT, work).await == Some(true)
+    }
+
+    /// Returns the result of `work`; `None` if no node runs, or the node ends or takes longer than `limit`.
+    pub async fn ask<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        work: impl FnOnce(Rooms) -> BoxFuture<'static, T> + 'static,
+    ) -> Option<T> {
+        let (reply, response) = oneshot::channel::<T>();
         let call: RoomCall = Box::new(move |rooms: Rooms| {
             let working = work(rooms);
             async move {
@@ -39,7 +48,8 @@ impl RoomCalls {
             }
             .boxed()
         });
-        self.0.try_send(call).is_ok() && matches!(timeout(CALL_TIMEOUT, response).await, Ok(Ok(true)))
+        self.0.try_send(call).ok()?;
+        timeout(limit, response).await.ok()?.ok()
     }
 
     /// Waits for a request that needs the storage level `level`. Returns false if the cluster stays below that level,

@@ -11,6 +11,7 @@ pub mod library;
 pub mod locks;
 pub mod logins;
 pub mod loose;
+mod mirror;
 pub mod monitor;
 pub mod nats;
 pub mod probes;
@@ -140,9 +141,7 @@ pub async fn run(
             Workload::Groups => groups::spawn(nodes, &history, &mut rng, &mut tasks),
             Workload::Queues => queues::spawn(nodes, &history, &mut rng, &mut tasks),
             Workload::Probes => probes::spawn(nodes, &history, &mut rng, &mut tasks).await,
-            Workload::Library => {
-                tasks.spawn_local(library::run(seed, history.clone()));
-            }
+            Workload::Library => drop(tasks.spawn_local(library::run(seed, history.clone()))),
             Workload::Logins => {
                 logins::spawn(&history, &mut rng, &mut tasks);
                 if has(Workload::Grants) {
@@ -154,6 +153,7 @@ pub async fn run(
                 tasks.spawn_local(streams::restores::run(seed, calls.clone(), history.clone()));
             }
             Workload::DiskQuota => drop(tasks.spawn_local(disk_quota::run(calls.clone(), history.clone()))),
+            Workload::Mirror => drop(tasks.spawn_local(mirror::run(seed, calls.clone(), history.clone()))),
             Workload::Quotas => drop(tasks.spawn_local(quotas::run(seed, calls.clone(), history.clone()))),
             Workload::Redis | Workload::Nats | Workload::Locks | Workload::Transactions | Workload::Shares => {}
             Workload::Backups | Workload::Deposed | Workload::Grants | Workload::Archive => {}

@@ -169,6 +169,7 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         GrantOpensStream => Recipe::new(&[Logins, Grants], &[]),
         StartingNodeAdmits => Recipe::new(&[Logins], &[RESTARTS]),
         DiskQuotaDrops => Recipe::new(&[DiskQuota], &[]),
+        MirrorTakesWrites | MirrorClosesGaps => Recipe::new(&[Mirror], &[]),
         MeterPerConnection => Recipe::new(&[Quotas], &[]),
         ForkUnnoticed => Recipe::new(&[], &[]),
         PointBeforePack | LastGenerationPruned | PointBuildsOnUnapplied => Recipe::new(&[Log, Archive], &[]),

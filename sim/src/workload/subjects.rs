@@ -66,7 +66,7 @@ async fn note_difference(rooms: &Rooms, name: &str, search: Search, difference: 
 }
 
 /// Without a pattern, the leader reads the log and no index.
-async fn read_all(
+pub async fn read_all(
     streams: &StreamGateway,
     stream: &Permit<Read, StreamHandle>,
     mut span: ReadRange,

@@ -15,7 +15,7 @@ use crate::history::operation::Action;
 use crate::history::{Deleted, Partition};
 use crate::plan::Topic;
 
-const DELETE_RECORDS_VERSION: i16 = 2;
+pub const DELETE_RECORDS_VERSION: i16 = 2;
 
 /// Number of the first process.
 const PROCESS: u32 = 290;
