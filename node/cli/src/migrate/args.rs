@@ -118,6 +118,9 @@ pub struct Move {
     /// For a group that committed on both sides, whose positions to keep
     #[arg(long, value_enum, value_name = "SIDE")]
     pub keep_positions: Option<super::source::Side>,
+    /// For Redis strings that changed on both sides, whose values to keep
+    #[arg(long, value_enum, value_name = "SIDE", requires = "strings")]
+    pub keep_strings: Option<super::source::Side>,
     /// Maximum time to wait for the application to stop, and for a copy that makes no progress
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     pub timeout: Duration,

@@ -1,0 +1,127 @@
+//! Copies the strings that match a pattern, such as locks and deduplication keys.
+//!
+//! Strings have no versions. A fingerprint of the side that the clients have left shows later whether that side has
+//! changed. Invariants: a changed value is replaced only if the operator says so, and a copy never expires before its
+//! original. TTLs are copied as durations, so the clocks of the two sides may differ.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wire::resp::{Value, shown};
+
+use super::client::{Client, Command, PAGE};
+use super::replies::ValueExt;
+use super::streams::Keep;
+
+pub type Strings = BTreeMap<Bytes, StringValue>;
+
+pub struct StringValue {
+    value: Bytes,
+    expires: Option<Instant>,
+}
+
+impl StringValue {
+    fn set(&self, key: &[u8]) -> Command {
+        let set = Command::new("SET").arg(key).arg(&self.value);
+        match self.expires {
+            Some(time) => set.arg("PX").text(time.duration_since(Instant::now()).as_millis() + 1),
+            None => set,
+        }
+    }
+
+    fn outlives(&self, other: &Self) -> bool {
+        other.expires.is_some_and(|other| self.expires.is_none_or(|own| own > other))
+    }
+}
+
+/// Strings with a TTL count apart, because they vanish without a writer. A build with another hash function only
+/// sees a change where there is none.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Fingerprint {
+    lasting: u64,
+    expiring: u64,
+}
+
+impl Fingerprint {
+    pub fn of(strings: &Strings) -> Self {
+        let mut lasting = DefaultHasher::new();
+        let mut expiring = DefaultHasher::new();
+        for (key, string) in strings {
+            (key, &string.value).hash(if string.expires.is_some() { &mut expiring } else { &mut lasting });
+        }
+        Self { lasting: lasting.finish(), expiring: expiring.finish() }
+    }
+
+    fn part_for(self, string: &StringValue) -> u64 {
+        if string.expires.is_some() { self.expiring } else { self.lasting }
+    }
+}
+
+pub async fn read(client: &mut Client, pattern: &str) -> Result<Strings> {
+    let mut strings = Strings::new();
+    for keys in Vec::from_iter(client.keys(pattern, "string").await?).chunks(PAGE / 2) {
+        let commands = keys.iter().flat_map(|key| ["GET", "PTTL"].map(|verb| Command::new(verb).arg(key)));
+        let replies = client.pipeline(&Vec::from_iter(commands)).await?;
+        for (key, pair) in keys.iter().zip(replies.chunks(2)) {
+            if let (Value::String(value), ttl_ms @ -1..) = (&pair[0], pair[1].integer()?) {
+                let expires = u64::try_from(ttl_ms).ok().map(|ms| Instant::now() + Duration::from_millis(ms));
+                strings.insert(key.clone(), StringValue { value: value.clone(), expires });
+            }
+        }
+    }
+    Ok(strings)
+}
+
+/// `left` is the fingerprint of the destination when the clients left it. Returns the origin's strings.
+pub async fn copy(
+    origin: &mut Client,
+    destination: &mut Client,
+    pattern: &str,
+    left: Fingerprint,
+    keep: Option<Keep>,
+) -> Result<Strings> {
+    let side = destination.name;
+    let originals = read(origin, pattern).await?;
+    let existing = read(destination, pattern).await?;
+    let current = Fingerprint::of(&existing);
+
+    let mut replacements = Vec::new();
+    for (key, string) in &existing {
+        let is_outdated = keep == Some(Keep::Origin) || left.part_for(string) == current.part_for(string);
+        match originals.get(key) {
+            Some(original) if original.value == string.value => {}
+            Some(original) if is_outdated => replacements.push(original.set(key)),
+            None if is_outdated => replacements.push(Command::new("DEL").arg(key)),
+            _ if keep == Some(Keep::Destination) => {}
+            None if string.expires.is_some() => {}
+            _ => bail!("the string {} may be newer in {side}: choose a side with --keep-strings", shown(key)),
+        }
+    }
+    if !replacements.is_empty() {
+        // After half of the replacements, the fingerprint would no longer vouch for the other half.
+        destination.transaction(&replacements, "EXEC").await?;
+    }
+
+    for page in Vec::from_iter(&originals).chunks(PAGE) {
+        let commands = page.iter().filter_map(|(key, original)| match existing.get(*key) {
+            None => Some(original.set(key).arg("NX")),
+            Some(string) => (original.value == string.value && original.outlives(string)).then(|| original.set(key)),
+        });
+        destination.pipeline(&Vec::from_iter(commands)).await?;
+    }
+
+    // The origin is read last, because a string may expire in between.
+    let copies = read(destination, pattern).await?;
+    let originals = read(origin, pattern).await?;
+    for (key, original) in &originals {
+        let is_kept = keep == Some(Keep::Destination) && existing.contains_key(key);
+        let is_equal = copies.get(key).is_some_and(|copy| copy.value == original.value);
+        ensure!(is_kept || is_equal, "the string {} differs after the copy: stop its clients", shown(key));
+    }
+    Ok(originals)
+}

@@ -1,0 +1,200 @@
+//! The cutover and the rollback, which are the same steps in opposite directions: wait until the clients have stopped,
+//! copy, verify, and record the new side of the whole set.
+//! Invariant: a stream or pattern whose recorded side is already the destination is never overwritten.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use model::stream::Id;
+use node_core::migrations::{Migration, NoteChange};
+use tokio::time::{Instant, sleep};
+use wire::resp::{Glob, shown};
+
+use super::client::{Client, Command, retry};
+use super::read::{StreamInfo, consumers, describe};
+use super::record::{self, STREAM, STRINGS, StreamNote, StringsNote};
+use super::streams::{BothWritten, Keep, StreamCopy};
+use super::strings::{self, Fingerprint};
+use crate::migrate::args::{Move, is_selected};
+use crate::migrate::source::Side;
+
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
+
+type Streams = BTreeMap<String, StreamNote>;
+type States = BTreeMap<String, Option<StreamInfo>>;
+
+pub struct Switch<'a> {
+    pub origin: Client,
+    pub destination: Client,
+    /// The side of the destination.
+    pub to: Side,
+    pub set: &'a Move,
+    pub migration: &'a Migration,
+}
+
+/// What the caller must record, and then print.
+#[derive(Default)]
+pub struct Decision {
+    pub notes: Vec<NoteChange>,
+    pub results: BTreeMap<String, String>,
+}
+
+pub fn opposite(side: Side) -> Side {
+    if side == Side::Source { Side::Flotilla } else { Side::Source }
+}
+
+impl Switch<'_> {
+    pub async fn run(mut self, checks_way_back: bool) -> Result<Decision> {
+        let Move { timeout, strings: patterns, .. } = self.set;
+        let streams = retry(*timeout, async || self.select().await).await?;
+        if checks_way_back {
+            let checked = retry(*timeout, async || self.check_way_back(&streams).await).await;
+            checked.context("a rollback needs a source user that can write: use another user, or --no-rollback")?;
+        }
+        let states = retry(*timeout, async || self.await_quiet(&streams).await).await?;
+
+        let mut decision = Decision::default();
+        for (key, note) in &streams {
+            let mut note = *note;
+            let moved = retry(*timeout, async || self.move_stream(key, states[key].as_ref(), &mut note).await).await;
+            decision.results.insert(format!("stream {key}"), moved.with_context(|| format!("stream {key}"))?);
+            note.side = self.to;
+            decision.notes.push(record::note(STREAM, key, note)?);
+        }
+        for pattern in patterns {
+            let result = retry(*timeout, async || self.move_strings(pattern, &mut decision.notes).await).await?;
+            decision.results.insert(format!("strings {pattern}"), result);
+        }
+
+        let is_unchanged = retry(*timeout, async || self.states(&streams).await).await? == states;
+        ensure!(is_unchanged, "a stream changed during the copy: stop its clients, and try again");
+        Ok(decision)
+    }
+
+    async fn select(&mut self) -> Result<Streams> {
+        let patterns = &self.set.topics;
+        if patterns.is_empty() {
+            return Ok(Streams::new());
+        }
+        let mut streams: Streams = record::notes(self.migration, STREAM)?;
+        streams.retain(|key, _| is_selected(patterns, key));
+        for key in self.origin.keys("*", "stream").await? {
+            let name = String::from_utf8_lossy(&key).into_owned();
+            if is_selected(patterns, &name) && is_selected(&self.migration.source.only, &name) {
+                ensure!(key == name, "the key {name} is not UTF-8: rename the stream");
+                streams.entry(name).or_insert(StreamNote::equal(opposite(self.to), Id::ZERO));
+            }
+        }
+        for pattern in patterns.chunks(1) {
+            ensure!(streams.keys().any(|key| is_selected(pattern, key)), "no stream matches {}", pattern[0]);
+        }
+        Ok(streams)
+    }
+
+    /// Redis checks the permission for a command when it queues the command, so this changes nothing.
+    async fn check_way_back(&mut self, streams: &Streams) -> Result<()> {
+        let mut commands = Vec::new();
+        for key in streams.keys() {
+            let verbs = ["XADD", "XTRIM", "XDEL", "XSETID", "XACK", "XCLAIM", "XGROUP CREATE", "XGROUP SETID"];
+            commands.extend(verbs.map(|verb| ["0"; 4].iter().fold(Command::new(verb).arg(key), Command::arg)));
+            commands.extend(["DEL", "PERSIST"].map(|verb| Command::new(verb).arg(key)));
+        }
+        commands.extend(self.set.strings.iter().map(|pattern| Command::new("SET").arg(pattern).arg("")));
+        self.origin.transaction(&commands, "DISCARD").await
+    }
+
+    async fn states(&mut self, streams: &Streams) -> Result<States> {
+        let mut states = States::new();
+        for key in streams.keys() {
+            states.insert(key.clone(), describe(&mut self.origin, key).await?);
+        }
+        Ok(states)
+    }
+
+    async fn await_quiet(&mut self, streams: &Streams) -> Result<States> {
+        let deadline = Instant::now() + self.set.timeout;
+        let mut before = self.states(streams).await?;
+        if !self.set.late && streams.values().all(|note| note.side == self.to) {
+            return Ok(before);
+        }
+        loop {
+            sleep(QUIET_PERIOD).await;
+            let after = self.states(streams).await?;
+            let Some(user) = self.find_user(&before, &after).await? else { return Ok(after) };
+            let message = format!("{user} is still in use in {}: stop the application", self.origin.name);
+            ensure!(Instant::now() < deadline, message);
+            crate::output::note(format!("waiting: {message}"));
+            before = after;
+        }
+    }
+
+    async fn find_user(&mut self, before: &States, after: &States) -> Result<Option<String>> {
+        for (key, state) in after {
+            if before[key] != *state {
+                return Ok(Some(format!("the stream {key}")));
+            }
+            for group in state.iter().flat_map(|stream| stream.groups.keys()) {
+                let idle_ms = consumers(&mut self.origin, key, group).await?.into_values().min();
+                if idle_ms.is_some_and(|idle_ms| idle_ms < QUIET_PERIOD.as_millis() as i64) {
+                    return Ok(Some(format!("the group {} of {key}", shown(group))));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn keep(&self, chosen: Option<Side>) -> Option<Keep> {
+        chosen.map(|side| if side == self.to { Keep::Destination } else { Keep::Origin })
+    }
+
+    async fn move_stream(&mut self, key: &str, stream: Option<&StreamInfo>, note: &mut StreamNote) -> Result<String> {
+        let side = self.origin.name;
+        let Some(stream) = stream else { return Ok(format!("not copied, because it no longer exists in {side}")) };
+        let from = opposite(self.to);
+        let keep = self.keep(self.set.keep_positions);
+        let mut copy = StreamCopy { origin: &mut self.origin, destination: &mut self.destination, key };
+
+        if note.side == from {
+            match copy.plan(stream, note.copied(self.to), keep).await {
+                Ok(plan) => {
+                    Box::pin(copy.apply(stream, plan)).await?;
+                    *note = StreamNote::equal(self.to, stream.last);
+                    return Ok(format!(
+                        "copied and verified: entries {}, groups {}",
+                        stream.length,
+                        stream.groups.len()
+                    ));
+                }
+                Err(error) if self.set.late && error.is::<BothWritten>() => {}
+                Err(error) => return Err(error),
+            }
+        } else if stream.last <= note.copied(from) {
+            return Ok("already moved".to_owned());
+        }
+
+        ensure!(self.set.late, BothWritten { side, id: stream.last });
+        copy.append_late(note.copied_mut(from), stream.last).await?;
+        Ok(format!("appended the late entries of {side} with new ids; the groups are unchanged"))
+    }
+
+    async fn move_strings(&mut self, pattern: &str, changes: &mut Vec<NoteChange>) -> Result<String> {
+        let mut notes: BTreeMap<String, StringsNote> = record::notes(self.migration, STRINGS)?;
+        let note = notes.remove(pattern);
+        if note.is_some_and(|note| note.side == self.to) {
+            return Ok("already moved".to_owned());
+        }
+        for key in self.origin.keys(pattern, "string").await? {
+            let mut moved = notes.iter().filter(|(_, other)| other.side == Side::Flotilla && note.is_none());
+            if let Some((other, _)) = moved.find(|(other, _)| Glob(other.as_bytes()).is_match(&key)) {
+                anyhow::bail!("the string {} has moved with --strings '{other}': use that pattern", shown(&key));
+            }
+        }
+
+        let keep = self.keep(self.set.keep_strings);
+        let left = note.map(|note| note.left).unwrap_or_default();
+        let copied = strings::copy(&mut self.origin, &mut self.destination, pattern, left, keep).await?;
+        changes.push(record::note(STRINGS, pattern, StringsNote { side: self.to, left: Fingerprint::of(&copied) })?);
+        Ok(format!("copied and verified: keys {}", copied.len()))
+    }
+}
