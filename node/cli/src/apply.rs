@@ -13,6 +13,7 @@ use clap::Args;
 use node_core::manifest::{ApplyReport, ApplyRequest, KeyChange, ManifestExport};
 
 use self::file::ManifestFile;
+pub use self::render::to_toml;
 use super::output::{self, counted, escape, print, warn};
 use super::{Admin, Output, http};
 
@@ -53,7 +54,7 @@ pub async fn export(admin: &str) -> anyhow::Result<ExitCode> {
     if exported.omits_security {
         warn("users, grants and ACLs are not exported: authenticate as an administrator to include them");
     }
-    let text = render::to_toml(&exported.manifest);
+    let text = to_toml(&exported.manifest);
     let text = if output::escapes_bodies(false) { escape::lines(text) } else { text };
     output::write(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)

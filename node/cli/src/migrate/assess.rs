@@ -10,6 +10,7 @@ mod sizing;
 mod temporary;
 
 pub use report::Report;
+pub use sets::MovingSets;
 pub use sizing::Usage;
 pub use temporary::TemporaryNode;
 

@@ -112,7 +112,7 @@ impl Endpoint {
     }
 }
 
-fn with_port(host: &str, default: u16) -> anyhow::Result<String> {
+pub fn with_port(host: &str, default: u16) -> anyhow::Result<String> {
     let (name, port) = match host.rsplit_once(':').filter(|_| !host.ends_with(']')) {
         Some((name, port)) => (name, port.parse().context("the source URL has an invalid port")?),
         None => (host, default),

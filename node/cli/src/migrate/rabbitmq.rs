@@ -1,5 +1,55 @@
-//! Migration from RabbitMQ.
+//! Migration from RabbitMQ. Reading a queue costs deliveries, so nothing is mirrored and the cluster keeps no record.
+//! `run` imports the definitions, and prints a script that makes RabbitMQ's own shovel move the messages in either
+//! direction. Invariant: this process only reads RabbitMQ. The script makes every change there.
 
-pub async fn run(_context: &super::Context, _verb: &super::Verb) -> anyhow::Result<std::process::ExitCode> {
-    anyhow::bail!("this build cannot migrate from RabbitMQ")
+mod assess;
+mod import;
+mod inventory;
+mod management;
+mod script;
+
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use serde_json::json;
+
+use super::Context;
+use super::args::Verb;
+use crate::output;
+pub use assess::assess;
+use inventory::{Inventory, is_movable, label};
+use management::Management;
+
+pub async fn run(context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
+    let Verb::Run(run) = verb else {
+        bail!(
+            "RabbitMQ's shovel moves the messages: save the output of `flotilla migrate run {}` as shovels.sh, then \
+             run `bash shovels.sh` with cutover, rollback, status or stop",
+            context.source.url
+        );
+    };
+    let management = Management::new(&context.source, run.source_http.as_deref())?;
+    let inventory = Inventory::read(&management, &context.source.path, &run.only).await?;
+    ensure!(
+        inventory.left_behind.is_empty(),
+        "nothing was imported. An exchange must move with all its queues, so --only must also select: {}",
+        inventory.left_behind.join(", ")
+    );
+    for (what, remedy) in &inventory.unreadable {
+        output::warn(format!("the source user cannot read {what}, which the import therefore lacks. {remedy}"));
+    }
+
+    let script = script::write(context, &management, &inventory).await?;
+    Box::pin(import::import(&context.admin, &inventory.definitions)).await?;
+    for queue in inventory.queues.iter().filter(|queue| !is_movable(queue) && queue["exclusive"] != true) {
+        output::warn(format!("the queue {} gets no shovel, because it is transient or auto-delete", label(queue)));
+    }
+
+    let queues: Vec<String> = inventory.queues.iter().filter(|queue| is_movable(queue)).map(label).collect();
+    output::print(context.format, &json!({ "queues": queues, "script": script }), |_| script.clone())?;
+    output::note(format!(
+        "the definitions are imported. To move the messages of {}, save the printed script and run `bash FILE cutover`",
+        output::counted(queues.len() as u64, "queue")
+    ));
+    Ok(ExitCode::SUCCESS)
 }

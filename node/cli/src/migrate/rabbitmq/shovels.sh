@@ -1,0 +1,184 @@
+#!/usr/bin/env bash
+# Moves queues between RabbitMQ and Flotilla with RabbitMQ's shovel. You can repeat every action.
+#
+#   bash FILE cutover    move the messages to Flotilla, and keep moving new ones
+#   bash FILE rollback   move the messages to RabbitMQ, and keep moving new ones
+#   bash FILE status     show each shovel, and the number of messages on both sides
+#   bash FILE stop       remove the shovels and everything else that this script has created
+#
+# Needs curl, jq, the plugins rabbitmq_shovel and rabbitmq_shovel_management, and these variables:
+#
+#   FLOTILLA_SOURCE_PASSWORD       the password of RabbitMQ's administrator, or FLOTILLA_SOURCE_PASSWORD_FILE
+#   SHOVEL_USER, SHOVEL_PASSWORD   a user of Flotilla with the tags management and impersonator
+#
+# Optional: FLOTILLA_SOURCE_USER, FLOTILLA_SOURCE_CA, FLOTILLA_SOURCE_CERT, and SHOVEL_CA, which is the path of
+# Flotilla's CA on the RabbitMQ nodes.
+set -euo pipefail
+
+declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp flotilla_ca queues
+
+fail() {
+  echo "error: $*" >&2
+  exit 1
+}
+
+encode() { jq -rn --arg text "$1" '$text | @uri'; }
+
+# api SIDE METHOD PATH [BODY] prints the response, or null if there is nothing to get or delete. Passwords pass only
+# through pipes. An error's body is not printed, since it can quote a password.
+api() {
+  local url=$flotilla_url login=$SHOVEL_USER:$SHOVEL_PASSWORD ca=$flotilla_ca cert='' response
+  if [ "$1" = RabbitMQ ]; then
+    url=$rabbitmq_url login=$rabbitmq_login ca=${FLOTILLA_SOURCE_CA:-} cert=${FLOTILLA_SOURCE_CERT:-}
+  fi
+  response=$(printf %s "${4:-}" | curl -gsS --max-time 60 -X "$2" -w '%{http_code}' ${ca:+--cacert "$ca"} \
+    ${cert:+--cert "$cert"} ${4:+--data-binary @-} -H 'Content-Type: application/json' \
+    -H @<(printf %s "$login" | jq -Rsr '"Authorization: Basic \(@base64)"') "$url/api/$3") || fail "$1 is unreachable"
+  case "$2 ${response: -3}" in
+    *\ 2??) printf %s "${response%???}" ;;
+    'GET 404' | 'DELETE 404') echo null ;;
+    *\ 40[13]) fail "$1 denies $2 /api/$3: check the password, the tags and the permissions of ${login%%:*}" ;;
+    *) fail "$1 answers $2 /api/$3 with the status ${response: -3}" ;;
+  esac
+}
+
+# holds JSON CONDITION. In the condition, limit(KEY) is a queue's lowest limit from its arguments and its policy.
+holds() {
+  printf %s "$1" | jq -e 'def limit(key): [.arguments["x-" + key]?, .effective_policy_definition[key]?]
+    | map(numbers | select(. >= 0)) | min; '"$2" > /dev/null
+}
+
+each_queue() {
+  for ((index = 0; index < ${#queues[@]}; index += 3)); do
+    vhost=$(encode "${queues[index]}") queue=${queues[index + 1]} shovel=${queues[index + 2]}
+    queue_path=$(encode "$queue") shovel_path=$(encode "$shovel")
+    "$1"
+  done
+}
+
+# Prints the side to which the queue's shovel moves messages.
+destination() {
+  api RabbitMQ GET "parameters/shovel/$vhost/$shovel_path" | jq -r 'if . == null then "nowhere"
+    elif .value["src-uri"] | tostring | contains("@") then "RabbitMQ" else "Flotilla" end'
+}
+
+state() {
+  api RabbitMQ GET "shovels/$vhost" |
+    jq -r --arg name "$shovel" 'map(select(.name == $name))[0].state // "absent" | sub("flow"; "running")'
+}
+
+check() {
+  old=$(api "$from" GET "queues/$vhost/$queue_path")
+  new=$(api "$to" GET "queues/$vhost/$queue_path")
+  [ "$old" != null ] || fail "$from has no queue $queue: remove its line from this script"
+  [ "$new" != null ] || fail "$to has no queue $queue: declare it, or import the definitions again"
+  current=$(destination)
+  [ "$current" != "$to" ] || return 0
+
+  if holds "$old" '.type == "stream"'; then
+    [ -n "${STREAM_OFFSET:-}" ] || holds "$new" '.messages == 0' ||
+      fail "the stream $queue is not empty in $to: set STREAM_OFFSET to the first offset to copy, or to 0 for all"
+  elif holds "[$old, $new]" '(.[1] | limit("max-length") // infinite) < (map(.messages // infinite) | add)
+      or ((.[1] | limit("max-length-bytes")) and all(.messages != 0))'; then
+    fail "the messages of $queue may exceed its length limit in $to: consume some, or raise the limit"
+  fi
+  if holds "$old" '.type == "quorum" and limit("delivery-limit")'; then
+    echo "warning: $from drops or dead-letters a message of $queue if $to rejects it up to the delivery limit" >&2
+  fi
+  if holds "$new" 'limit("expires") and (.consumers // 0) == 0'; then
+    fail "$queue would expire in $to with the moved messages: start its consumers there first"
+  fi
+}
+
+start() {
+  old=$(api "$from" GET "queues/$vhost/$queue_path")
+  current=$(destination)
+  consumer_arguments='{}'
+  if holds "$old" '.type == "stream"'; then
+    # Replacing the shovel would copy the stream again.
+    [ "$current" != "$to" ] || return 0
+    consumer_arguments="{\"x-stream-offset\": ${STREAM_OFFSET:-\"first\"}}"
+  fi
+
+  # By default, a quorum queue drops a message that the shovel has failed to move 20 times.
+  if [ "$from" = RabbitMQ ] && "$has_default_limit" && holds "$old" '.type == "quorum"'; then
+    if holds "$old" '.operator_policy // "" | . != "" and (startswith("flotilla-migrate.") | not)'; then
+      echo "warning: $queue keeps its delivery limit, unless its operator policy sets delivery-limit to -1" >&2
+    fi
+    api RabbitMQ PUT "operator-policies/$vhost/$shovel_path" "$(jq -n --arg queue "$queue" '{
+      "pattern": ("^\\Q" + ($queue | split("\\E") | join("\\E\\\\E\\Q")) + "\\E$"),
+      "apply-to": "quorum_queues", "priority": -1000, "definition": {"delivery-limit": -1}}')"
+  fi
+
+  # A fanout exchange keeps the routing key, and ignores CC. It is deleted with its queue, which stops the shovel.
+  api "$to" PUT "exchanges/$vhost/$shovel_path" '{"type": "fanout", "durable": true, "auto_delete": true}'
+  api "$to" POST "bindings/$vhost/e/$shovel_path/q/$queue_path" '{}'
+
+  # Both directions use the same name, so messages never move in a circle.
+  definition=$(jq -n --arg from "$from" --arg to "$to" --arg vhost "$vhost" --arg queue "$queue" \
+    --arg exchange "$shovel" --arg hosts "$flotilla_amqp" --arg ca "${SHOVEL_CA:-$flotilla_ca}" \
+    --argjson arguments "$consumer_arguments" '
+    def uri: "\(env.SHOVEL_USER | @uri):\(env.SHOVEL_PASSWORD | @uri)@\(.)/\($vhost)"
+      | if $ca == "" then "amqp://\(.)" else "amqps://\(.)?verify=verify_peer&cacertfile=\($ca)" end;
+    {"RabbitMQ": ["amqp:///\($vhost)"], "Flotilla": ($hosts | split(",") | map(uri))} | {"value": {
+      "src-uri": .[$from], "src-queue": $queue, "src-consumer-args": $arguments, "src-prefetch-count": 200,
+      "dest-uri": .[$to], "dest-exchange": $exchange, "ack-mode": "on-confirm", "reconnect-delay": 5}}')
+  api RabbitMQ PUT "parameters/shovel/$vhost/$shovel_path" "$definition"
+}
+
+await() {
+  local deadline=$((SECONDS + 60))
+  until [ "$(state)" = running ]; do
+    ((SECONDS < deadline)) || fail "the shovel of $queue does not run: RabbitMQ's log has the reason"
+    sleep 1
+  done
+  echo "$queue: moving to $to"
+}
+
+move() {
+  from=$1 to=$2
+  user=$(api Flotilla GET whoami)
+  [ "$to" = RabbitMQ ] || [ -n "${NO_USER_IDS:-}" ] || holds "$user" '.tags | index("impersonator")' ||
+    fail "$SHOVEL_USER needs the tag impersonator. If no message has the property user_id, set NO_USER_IDS=1"
+  each_queue check
+  each_queue start
+  each_queue await
+}
+
+count() { api "$1" GET "queues/$vhost/$queue_path" | jq -er '.messages // "?"' || echo '?'; }
+
+status() { echo "$queue: $(count RabbitMQ) in RabbitMQ, $(count Flotilla) in Flotilla, $(state), to $(destination)"; }
+
+stop_in_rabbitmq() {
+  for kind in parameters/shovel operator-policies exchanges; do
+    api RabbitMQ DELETE "$kind/$vhost/$shovel_path" > /dev/null
+  done
+  echo "$queue: the shovel is removed"
+}
+
+stop_in_flotilla() { api Flotilla DELETE "exchanges/$vhost/$shovel_path" > /dev/null; }
+
+[[ $* =~ ^(cutover|rollback|status|stop)$ ]] || fail "usage: bash $0 cutover|rollback|status|stop"
+[[ ${STREAM_OFFSET:-0} =~ ^[0-9]+$ ]] || fail "STREAM_OFFSET must be a number"
+hash curl jq
+if [ -n "${FLOTILLA_SOURCE_PASSWORD_FILE:-}" ]; then
+  FLOTILLA_SOURCE_PASSWORD=$(head -n 1 "$FLOTILLA_SOURCE_PASSWORD_FILE" | tr -d '\r')
+fi
+: "${FLOTILLA_SOURCE_PASSWORD:?}" "${SHOVEL_USER:?}" "${SHOVEL_PASSWORD:?}"
+rabbitmq_login=${FLOTILLA_SOURCE_USER:-$rabbitmq_user}:$FLOTILLA_SOURCE_PASSWORD
+for flotilla_url in "${flotilla_urls[@]}"; do
+  if curl -gfs --max-time 5 ${flotilla_ca:+--cacert "$flotilla_ca"} "$flotilla_url/readyz" > /dev/null; then break; fi
+done
+extensions=$(api RabbitMQ GET extensions)
+[[ $extensions = *shovel* ]] || fail "run rabbitmq-plugins enable rabbitmq_shovel rabbitmq_shovel_management"
+
+case $1 in
+  cutover) move RabbitMQ Flotilla ;;
+  rollback) move Flotilla RabbitMQ ;;
+  status) each_queue status ;;
+  stop)
+    # RabbitMQ comes first, so that its clients can return while Flotilla is down.
+    each_queue stop_in_rabbitmq
+    each_queue stop_in_flotilla
+    ;;
+esac
