@@ -30,7 +30,8 @@ const HEADER: &str = "\
 /// Judges the ACLs and quotas on the temporary node at `admin`, and writes them to `file`.
 pub async fn assess(report: &mut Report, source: &Client, admin: &str, file: Option<&Path>) -> anyhow::Result<()> {
     let mut manifest = Manifest::new();
-    let lists = [(EntryKind::Acl, "Describe", acls(source).await), (EntryKind::Quota, "DescribeConfigs", quotas(source).await)];
+    let lists =
+        [(EntryKind::Acl, "Describe", acls(source).await), (EntryKind::Quota, "DescribeConfigs", quotas(source).await)];
     for (kind, operation, entries) in lists {
         match entries {
             Ok(entries) => {
@@ -80,7 +81,9 @@ async fn judge(report: &mut Report, admin: &str, kind: EntryKind, entries: &[Ent
         if fields["limits"].get("request_percentage").is_some() {
             report.changes(&word, name(entry), "request_percentage has no effect in Flotilla.", "Set byte rates.");
         }
-        if let Some(user) = fields["principal"].as_str().and_then(|name| name.strip_prefix("User:")).filter(|name| *name != "*") {
+        if let Some(user) =
+            fields["principal"].as_str().and_then(|name| name.strip_prefix("User:")).filter(|name| *name != "*")
+        {
             let remedy = "Create the user with `flotilla user add`. --password-stdin keeps its password.";
             report.changes("user", user, "Kafka does not reveal passwords, so users are not copied.", remedy);
         }

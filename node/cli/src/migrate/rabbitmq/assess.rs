@@ -57,7 +57,13 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
 }
 
 fn judge_definitions(report: &mut Report, definitions: &Value, tried: &Value) {
-    let kinds = [("vhosts", "vhost"), ("policies", "policy"), ("queues", "queue"), ("exchanges", "exchange"), ("users", "user")];
+    let kinds = [
+        ("vhosts", "vhost"),
+        ("policies", "policy"),
+        ("queues", "queue"),
+        ("exchanges", "exchange"),
+        ("users", "user"),
+    ];
     for (list, kind) in kinds {
         for row in rows(&definitions[list]).iter().filter(|row| row["name"] != "") {
             report.fits(kind, label(row));

@@ -45,7 +45,8 @@ pub async fn import(admin: &str, definitions: &Value) -> anyhow::Result<()> {
 }
 
 fn drop_existing(definitions: &mut Value, existing: &Value) {
-    let key = |list: &str, row: &Value| json!([list, row["vhost"], row["name"], row["user"], row["exchange"]]).to_string();
+    let key =
+        |list: &str, row: &Value| json!([list, row["vhost"], row["name"], row["user"], row["exchange"]]).to_string();
     let mut kept = BTreeMap::new();
     for list in REPLACED {
         kept.extend(rows(&existing[list]).iter().map(|row| (key(list, row), row)));
@@ -67,7 +68,8 @@ fn drop_existing(definitions: &mut Value, existing: &Value) {
 }
 
 fn check(report: &Value) -> anyhow::Result<()> {
-    let rejected: Vec<String> = rows(&report["left_out"]).iter().filter(|row| is_essential(row)).map(describe).collect();
+    let rejected: Vec<String> =
+        rows(&report["left_out"]).iter().filter(|row| is_essential(row)).map(describe).collect();
     ensure!(rejected.is_empty(), "Flotilla rejects these definitions:\n  {}", rejected.join("\n  "));
     Ok(())
 }

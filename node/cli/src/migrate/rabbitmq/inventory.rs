@@ -135,7 +135,8 @@ impl Inventory {
     fn routes(&self, exchanges: &[Value]) -> MovingSets {
         let mut sets = MovingSets::default();
         let mut join = |from: String, to: String| sets.join(vec![from, to], String::new());
-        let beside = |kind, row: &Value, name: &Value| member(kind, &json!({ "vhost": row["vhost"], "name": name }), "name");
+        let beside =
+            |kind, row: &Value, name: &Value| member(kind, &json!({ "vhost": row["vhost"], "name": name }), "name");
         for row in rows(&self.definitions["bindings"]) {
             join(member("exchange", row, "source"), member(text(row, "destination_type"), row, "destination"));
         }

@@ -12,7 +12,8 @@ use crate::{credentials, http};
 
 const TEMPLATE: &str = include_str!("shovels.sh");
 /// The template's line that the settings replace.
-const PLACEHOLDER: &str = "declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp flotilla_ca queues";
+const PLACEHOLDER: &str =
+    "declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp flotilla_ca queues";
 const NAME_BYTES_MAX: usize = 255 - OWN_PREFIX.len();
 
 pub async fn write(context: &Context, management: &Management, inventory: &Inventory) -> anyhow::Result<String> {
