@@ -49,11 +49,21 @@ impl Context {
         let scheme = self.source.protocol.scheme();
         let cluster: Value = crate::get(&self.admin, "/v1/cluster").await?.json()?;
         let nodes = cluster["nodes"].as_array().context("the cluster lists no nodes")?;
-        let addresses = nodes.iter().filter_map(|node| node["addresses"][scheme].as_str());
+        let addresses = nodes.iter().filter_map(|node| node[scheme].as_str());
         let addresses: Vec<String> = addresses.map(str::to_owned).collect();
         ensure!(!addresses.is_empty(), "no node advertises a {scheme} listener: enable it, or use --target");
         Ok(addresses)
     }
+}
+
+async fn dry_run(context: &Context, run: &Run) -> anyhow::Result<ExitCode> {
+    let protocol = context.source.protocol;
+    ensure!(run.acl_file.is_none() || protocol == Protocol::Kafka, "--acl-file applies only to a Kafka source");
+    let report = match protocol {
+        Protocol::Amqp => Box::pin(rabbitmq::assess(context, run)).await?,
+        _ => anyhow::bail!("this build has no dry run for this source"),
+    };
+    report.print(context.format, context.rate)
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
@@ -66,7 +76,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let rate = rate.map(|rate| rate.0);
     let context = Context { source, admin: admin.admin, vhost, format: output.output, rate, target };
     match (&verb, context.source.protocol) {
-        (Verb::Run(run), _) if run.dry_run => Box::pin(assess::run(&context, run)).await,
+        (Verb::Run(run), _) if run.dry_run => Box::pin(dry_run(&context, run)).await,
         (_, Protocol::Kafka) => Box::pin(kafka::run(&context, &verb)).await,
         (_, Protocol::Nats) => Box::pin(nats::run(&context, &verb)).await,
         (_, Protocol::Redis) => Box::pin(redis::run(&context, &verb)).await,

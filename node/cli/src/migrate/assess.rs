@@ -13,7 +13,3 @@ pub use report::Report;
 pub use sets::MovingSets;
 pub use sizing::Usage;
 pub use temporary::TemporaryNode;
-
-pub async fn run(_context: &super::Context, _run: &super::Run) -> anyhow::Result<std::process::ExitCode> {
-    anyhow::bail!("this build has no dry run")
-}
