@@ -16,6 +16,12 @@ fn passes(script: &str) {
 
 #[test]
 #[ignore = "test-long: needs java and openssl"]
+fn a_dry_run_assesses_kafka() {
+    passes("kafka_assess");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
 fn applications_migrate_from_kafka() {
     passes("kafka_move");
 }
@@ -45,7 +51,7 @@ fn applications_migrate_from_nats() {
 }
 
 #[test]
-#[ignore = "test-long: needs rabbitmq and openssl"]
+#[ignore = "test-long: needs rabbitmq, jq and openssl"]
 fn applications_migrate_from_rabbitmq() {
     passes("rabbitmq_move");
 }
