@@ -35,6 +35,9 @@ def the_guide_is_true():
     old.xreadgroup("workers", "ann", {"jobs": ">"}, count=2)
     old.xack("jobs", "workers", "1798288717000-0")
     follow("from-redis.md", "old:6379")
+    new.delete("jobs")
+    copy.says("jobs: copied: entries 3, groups 1, pending 1",
+              "1 of 1 streams copied; keys of other types, not copied: 1")
 
 
 def an_interrupted_copy_ends_the_same_as_its_source():

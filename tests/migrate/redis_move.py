@@ -1,0 +1,342 @@
+"""Moves applications between a real Redis and a cluster of three nodes, with TLS and passwords on both sides."""
+
+import json
+import secrets
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from typing import Any
+
+import redis
+
+from brokers import Redis, certificates
+from harness import Flotilla, attempt, run_scenarios, scenario, session, until
+
+PASSWORD = secrets.token_hex(16)
+READING = "+@read +@connection"
+USERS = {"reader": READING, "assessor": f"{READING} +info +config|get +pubsub",
+         "mover": f"{READING} +@write +@transaction"}
+LOST = (redis.ConnectionError, redis.TimeoutError, redis.exceptions.TryAgainError)
+
+
+def connect(address: str, ca: Any, user: str, password: str) -> redis.Redis:
+    return redis.Redis.from_url(f"rediss://{address}", username=user, password=password, ssl_ca_certs=str(ca),
+                                protocol=2, socket_timeout=60)
+
+
+def login(user: str) -> dict[str, str]:
+    return {"FLOTILLA_SOURCE_USER": user, "FLOTILLA_SOURCE_PASSWORD": PASSWORD,
+            "FLOTILLA_SOURCE_CA": str(certificates().ca)}
+
+
+class Sides:
+    """A new Redis server, and a client of each side."""
+
+    def __init__(self, flotilla: Flotilla) -> None:
+        self.flotilla = flotilla
+        server = Redis("--requirepass", PASSWORD, tls=True)
+        self.url = server.url
+        self.old = connect(server.address, certificates().ca, "default", PASSWORD)
+        self.new = connect(flotilla.nodes[0]["redis"], flotilla.ca, flotilla.user, flotilla.password)
+        for user, rights in USERS.items():
+            self.old.execute_command("ACL", "SETUSER", user, "on", f">{PASSWORD}", "~*", *rights.split())
+        flotilla.cli("migrate", "run", self.url, env=login("reader"))
+
+    def words(self, line: str) -> list[str]:
+        return ["migrate", *line.split(), "--source", self.url]
+
+    def migrate(self, line: str, says: str = "", status: int = 0, user: str = "mover") -> None:
+        output = self.flotilla.cli(*self.words(line), status=status, env=login(user))
+        assert says in output, output
+
+    def interrupt(self, line: str, destination: redis.Redis, key: str, kills_leader: bool = False) -> None:
+        """Kills the command once it has copied more entries."""
+        def await_progress() -> None:
+            length = until("the destination responds", lambda: lengths(destination, key))
+            until(f"{key} grows beyond {length}", lambda: lengths(destination, key) > length)
+
+        command = self.flotilla.spawn(*self.words(f"{line} --rate 50KiB"), env=login("mover"))
+        await_progress()
+        if kills_leader:
+            self.flotilla.kill_leader(key)
+            await_progress()
+        command.check()
+        command.kill()
+
+    def assert_equal(self, *keys: str) -> None:
+        for key in keys:
+            assert state(self.old, key) == state(self.new, key), key
+
+    def active(self) -> dict[str, str]:
+        migrations = self.flotilla.json("migrate", "status")["migrations"]
+        return {log["name"]: log["side"] for one in migrations if one["source"] == self.url for log in one["logs"]}
+
+
+def lengths(client: redis.Redis, key: str) -> list[int]:
+    """The stream's length, or nothing while the server is away."""
+    with suppress(*LOST):
+        return [client.xlen(key)]
+    return []
+
+
+def state(client: redis.Redis, key: str) -> Any:
+    stream = client.xinfo_stream(key)
+    groups = {
+        group["name"]: (
+            group["last-delivered-id"],
+            sorted((one["name"], one["pending"]) for one in client.xinfo_consumers(key, group["name"])),
+            [(one["message_id"], one["consumer"], one["times_delivered"])
+             for one in client.xpending_range(key, group["name"], "-", "+", 10_000)],
+        )
+        for group in client.xinfo_groups(key)
+    }
+    # Raw replies keep a field whose name occurs twice.
+    raw = redis.Redis(connection_pool=client.connection_pool)
+    raw.response_callbacks.clear()
+    return raw.xrange(key), stream["last-generated-id"], stream["entries-added"], groups
+
+
+def values(client: redis.Redis, key: str) -> list[str]:
+    return [fields[b"v"].decode() for _, fields in client.xrange(key)]
+
+
+class Application:
+    """A producer, and a worker that leaves every tenth entry pending."""
+
+    def __init__(self, key: str, client: redis.Redis) -> None:
+        self.key = key
+        self.numbers = count()
+        self.confirmed: dict[bytes, dict[bytes, bytes]] = {}
+        self.processed: set[bytes] = set()
+        self.acknowledged: set[bytes] = set()
+        client.xgroup_create(key, "workers", 0, mkstream=True)
+
+    def produce(self, client: redis.Redis, entries: int = 1) -> None:
+        bodies = [{b"v": b"%0100d" % next(self.numbers)} for _ in range(entries)]
+        pipeline = client.pipeline(transaction=False)
+        for body in bodies:
+            pipeline.xadd(self.key, body)
+        self.confirmed.update(zip(pipeline.execute(), bodies))
+
+    def work(self, client: redis.Redis, start: str, entries: int, finishes: Callable[[bytes], bool]) -> bool:
+        found = dict(*(page for _, page in client.xreadgroup("workers", "ann", {self.key: start}, count=entries)))
+        assert self.acknowledged.isdisjoint(found), "an acknowledged entry was delivered again"
+        if done := [id for id, body in found.items() if finishes(body[b"v"])]:
+            self.processed.update(done)
+            client.xack(self.key, "workers", *done)
+            self.acknowledged.update(done)
+        return bool(found)
+
+    @contextmanager
+    def running(self, client: redis.Redis) -> Iterator[None]:
+        def run() -> None:
+            while not stop.wait(0.1):
+                with suppress(*LOST):
+                    self.produce(client)
+                    self.work(client, ">", 1, lambda value: not value.endswith(b"0"))
+
+        stop = threading.Event()
+        thread = threading.Thread(target=run, daemon=True)
+        wanted = len(self.acknowledged) + 15
+        thread.start()
+        try:
+            until(f"{self.key} works", lambda: len(self.acknowledged) >= wanted)
+            yield
+            assert thread.is_alive(), f"the application of {self.key} has failed"
+        finally:
+            stop.set()
+            thread.join()
+
+    def assert_complete(self, client: redis.Redis) -> None:
+        stored = dict(client.xrange(self.key))
+        assert all(stored.get(id) == body for id, body in self.confirmed.items())
+        for start in ("0", ">"):
+            while self.work(client, start, 1_000, lambda _: True):
+                pass
+        assert self.processed >= self.confirmed.keys()
+
+
+@scenario
+def two_applications_move_under_load_and_one_returns(flotilla: Flotilla) -> None:
+    sides = Sides(flotilla)
+    old, new = sides.old, sides.new
+    orders, mails = Application("orders", old), Application("mails", old)
+    with mails.running(old):
+        with orders.running(old):
+            orders.produce(old, 10_000)
+            sides.migrate("cutover --stream orders --timeout 1s", "still in use", status=1)
+        for turn in range(4):
+            sides.interrupt("cutover --stream orders", new, "orders", kills_leader=turn == 3)
+        sides.migrate("cutover --stream orders")
+        sides.assert_equal("orders")
+
+    with orders.running(new):
+        mails.produce(old, 10_000)
+        for turn in range(3):
+            sides.interrupt("cutover --stream mails", new, "mails", kills_leader=turn == 2)
+        sides.migrate("cutover --stream mails")
+        sides.assert_equal("mails")
+        with mails.running(new):
+            sides.migrate("cutover --stream mails", "already moved")
+            sides.migrate("verify", user="reader")
+            mails.produce(new, 1_000)
+
+        # A paused Redis holds the rollback at its first write, so each run copies exactly one page.
+        for _ in range(3):
+            old.client_pause(600_000, all=False)
+            command = flotilla.spawn(*sides.words("rollback --stream mails"), env=login("mover"))
+            until("the rollback writes", lambda: old.info("clients")["blocked_clients"])
+            command.send(signal.SIGSTOP)
+            length = old.xlen("mails")
+            old.client_unpause()
+            until("Redis has more entries", lambda length=length: old.xlen("mails") > length)
+            command.kill()
+        sides.migrate("rollback --stream mails")
+        sides.assert_equal("mails")
+        with mails.running(old):
+            sides.migrate("rollback --stream mails", "already moved")
+
+    assert sides.active() == {"orders": "flotilla", "mails": "source"}
+    sides.migrate("verify", user="reader")
+    sides.migrate("finish")
+    orders.assert_complete(new)
+    mails.assert_complete(old)
+    flotilla.assert_not_stored_or_printed(PASSWORD)
+
+
+@scenario
+def every_detail_moves_in_both_directions(flotilla: Flotilla) -> None:
+    sides = Sides(flotilla)
+    old, new = sides.old, sides.new
+    for number in range(1, 1_301):
+        old.execute_command("XADD", "d:big", f"7-{number}", "a", b"\xff\r\n\0", "a", number, b"\xfe", "")
+    old.xgroup_create("d:big", "slow", 0)
+    old.xgroup_create("d:big", "late", "$")
+    old.xreadgroup("slow", "ann", {"d:big": ">"}, count=1_100)
+    old.xclaim("d:big", "slow", "bob", 0, ["7-3"], idle=3_600_000, retrycount=5)
+    old.xgroup_createconsumer("d:big", "slow", "idle")
+    old.xdel("d:big", "7-1200", "7-1300")
+    old.xgroup_create("d:never", "first", 0, mkstream=True)
+    old.xadd("d:trimmed", {"v": 1}, "99999999999999-5", maxlen=0, approximate=False)
+    for key in ("d:holes", "d:released", "d:emptied"):
+        old.xadd(key, {"v": 1}, "1-1")
+        old.xgroup_create(key, "workers", 0)
+        old.xreadgroup("workers", "ann", {key: ">"})
+    old.xdel("d:holes", "1-1")
+    old.execute_command("XNACK", "d:released", "workers", "FAIL", "IDS", 1, "1-1")
+    old.expire("d:big", 3_600)
+    old.set("lock:held", "ann", ex=3_600)
+    old.set("lock:freed", "ann")
+    old.set("cache", 1)
+
+    moving = "--stream d:* --strings lock:*"
+    changes = old.info()["rdb_changes_since_last_save"]
+    sides.migrate(f"cutover {moving}", "pending ids of deleted entries not copied: 1")
+    assert old.info()["rdb_changes_since_last_save"] == changes
+    sides.assert_equal("d:big", "d:never", "d:trimmed")
+    assert new.xinfo_stream("d:big")["max-deleted-entry-id"] == b"7-1300"
+    assert new.xautoclaim("d:big", "slow", "bob", 3_000_000, count=1, justid=True) == [b"7-3"]
+    assert new.xautoclaim("d:released", "workers", "bob", 3_000_000, justid=True) == [b"1-1"]
+    assert 3_000 < new.ttl("d:big") <= 3_600 and 3_000 < new.ttl("lock:held") <= 3_600
+    assert (new.get("lock:held"), new.ttl("lock:freed"), new.get("cache")) == (b"ann", -1, None)
+
+    new.xack("d:big", "slow", "7-1", "7-2", "7-9")
+    new.xtrim("d:big", minid="7-3", approximate=False)
+    new.xdel("d:big", "7-9")
+    new.persist("d:big")
+    new.xack("d:emptied", "workers", "1-1")
+    new.xtrim("d:emptied", 0, approximate=False)
+    for key in ("d:big", "d:new"):
+        new.xadd(key, {"v": 2})
+    new.delete("d:never", "lock:freed")
+    new.set("lock:held", "bob", ex=3_600)
+    sides.migrate(f"cutover {moving}", "already moved")
+    sides.migrate(f"rollback {moving}", "d:never: not copied")
+    sides.assert_equal("d:big", "d:new", "d:trimmed", "d:emptied")
+    assert (old.ttl("d:big"), old.get("lock:held"), old.get("lock:freed")) == (-1, b"bob", None)
+
+    old.xadd("d:big", {"v": 3})
+    old.xtrim("d:new", 0, approximate=False)
+    old.set("lock:held", "cem")
+    sides.migrate(f"cutover {moving}")
+    sides.assert_equal("d:big", "d:new", "d:never")
+    assert new.get("lock:held") == b"cem"
+
+
+@scenario
+def newer_data_is_never_overwritten(flotilla: Flotilla) -> None:
+    sides = Sides(flotilla)
+    old, new = sides.old, sides.new
+    for key in ("taken", "forgotten", "split", "read"):
+        old.xadd(key, {"v": "first"}, "1-1")
+    old.xgroup_create("read", "workers", 0)
+    old.set("lease", "first")
+    new.xadd("taken", {"v": "another program"}, "1-1")
+    sides.migrate("cutover --stream taken", "Flotilla has the entry 1-1", status=1)
+    assert values(new, "taken") == ["another program"]
+    sides.migrate("cutover --stream forgotten --stream split --stream read --strings lease")
+
+    for client, name in ((new, "new"), (old, "old")):
+        client.xadd("forgotten", {"v": name})
+        client.xadd("split", {"v": name})
+        client.set("lease", name)
+    sides.migrate("verify", "Redis has the entry", status=1)
+    until("health names the stream", lambda: "stream forgotten" in flotilla.attempt("cluster", "health").stdout)
+    for verb in ("cutover", "rollback"):
+        sides.migrate(f"{verb} --stream forgotten", "--late", status=1)
+    for _ in range(2):
+        sides.migrate("cutover --stream forgotten --late")
+    sides.migrate("rollback --stream split --late")
+    assert values(old, "split") == ["first", "old", "new"]
+    sides.migrate("verify")
+    sides.migrate("rollback --stream forgotten")
+    assert values(old, "forgotten") == values(new, "forgotten") == ["first", "new", "old"]
+
+    old.xreadgroup("workers", "ann", {"read": ">"})
+    sides.migrate("rollback --stream read", "has read further in Redis", status=1)
+    sides.migrate("rollback --strings lease", "--keep-strings", status=1)
+    assert (old.xpending("read", "workers")["pending"], old.get("lease")) == (1, b"old")
+    sides.migrate("rollback --stream read --keep-positions flotilla --strings lease --keep-strings flotilla")
+    assert (old.xpending("read", "workers")["pending"], old.get("lease")) == (0, b"new")
+
+
+@scenario
+def a_reading_user_suffices_and_a_changed_byte_fails_verify(flotilla: Flotilla) -> None:
+    sides = Sides(flotilla)
+    sides.old.xadd("audit", {"v": "a"}, "1-1")
+    sides.migrate("cutover --stream audit", "--no-rollback", status=1, user="reader")
+    sides.migrate("cutover --stream audit", "rejected the login", status=1, user="nobody")
+    sides.migrate("cutover --stream absent", "no stream matches absent", status=1)
+    assert not sides.new.exists("audit")
+    sides.migrate("cutover --stream audit --no-rollback", user="reader")
+    sides.migrate("verify", "equal entries 1", user="reader")
+    sides.migrate("abort", "audit", status=1)
+
+    sides.old.delete("audit")
+    sides.old.xadd("audit", {"v": "b"}, "1-1")
+    sides.migrate("verify", "the entry 1-1 differs", status=1, user="reader")
+
+
+@scenario
+def the_dry_run_needs_no_cluster(flotilla: Flotilla) -> None:
+    def verdicts(user: str, status: int) -> dict[str, str]:
+        result = attempt("migrate", "run", sides.url, "--dry-run", "-o", "json", env=login(user))
+        assert result.returncode == status, result.stdout + result.stderr
+        return {item["name"]: item["verdict"] for item in json.loads(result.stdout)["items"]}
+
+    sides = Sides(flotilla)
+    sides.old.xadd("jobs", {"v": 1})
+    assert verdicts("reader", 0).items() >= {"jobs": "fits", "commands": "unknown"}.items()
+    assert "unknown" not in verdicts("assessor", 0).values()
+
+    sides.old.lpush("list", 1)
+    sides.old.eval("for n = 1, 1000000 do redis.call('XADD', KEYS[1], '*', 'v', n) end", 1, "long")
+    found = verdicts("assessor", 1)
+    assert {name for name, verdict in found.items() if verdict == "blocks"} == {"EVAL", "LPUSH", "list", "long"}, found
+    assert found["XADD"] == "fits"
+
+
+with session():
+    run_scenarios(Flotilla(nodes=3, secure=True))
