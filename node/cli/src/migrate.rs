@@ -60,6 +60,8 @@ async fn dry_run(context: &Context, run: &Run) -> anyhow::Result<ExitCode> {
     let protocol = context.source.protocol;
     ensure!(run.acl_file.is_none() || protocol == Protocol::Kafka, "--acl-file applies only to a Kafka source");
     let report = match protocol {
+        Protocol::Nats => Box::pin(nats::assess(context, run)).await?,
+        Protocol::Redis => Box::pin(redis::assess(context, run)).await?,
         Protocol::Amqp => Box::pin(rabbitmq::assess(context, run)).await?,
         _ => anyhow::bail!("this build has no dry run for this source"),
     };
