@@ -7,24 +7,41 @@
 
 mod args;
 mod assess;
+mod claim;
+mod copy;
+mod end;
 mod endpoint;
+mod follow;
 mod kafka;
 mod ledger;
+mod moved;
 mod nats;
+mod notes;
+mod plan;
+mod positions;
 mod rabbitmq;
 mod redis;
+mod report;
+mod session;
 mod source;
 mod status;
+mod switch;
+mod verify;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
+use node_core::migrations::{Migration, MigrationAction, MigrationSource};
 use serde_json::Value;
 
 use crate::output::Format;
 pub use args::Options;
-use args::{Run, Verb};
+use args::{Cutover, Run, Verb, is_selected};
 use endpoint::{Endpoint, Protocol};
+use ledger::{Fence, Ledger};
+use notes::{LogEntry, Side};
+use switch::Request;
 
 /// What every verb knows about the two sides.
 pub struct Context {
@@ -70,9 +87,22 @@ async fn dry_run(context: &Context, run: &Run) -> anyhow::Result<ExitCode> {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let Options { admin, output, source, target, vhost, rate, verb } = options;
-    let url = match &verb {
-        Verb::Run(run) => run.url.clone(),
-        _ => source.url.clone().context("use --source")?,
+    ensure!(rate.is_none_or(|rate| rate.0 > 0), "--rate must be more than 0");
+    let named = source.url.as_deref().map(|url| Endpoint::new(url, &source)).transpose()?.map(|named| named.url);
+    let chosen = async || choose(&admin.admin, named.as_deref()).await;
+    let url = match (&verb, &named) {
+        (Verb::Run(run), _) => run.url.clone(),
+        (Verb::Status, _) => {
+            let mut list = ledger::list(&admin.admin).await?;
+            list.migrations.retain(|record| named.as_ref().is_none_or(|url| *url == record.source.url));
+            return status::print(&list, output.output);
+        }
+        (Verb::Abort(logs), _) => {
+            return Box::pin(end::abort(&admin.admin, &chosen().await?, &logs.topics, output.output)).await;
+        }
+        (Verb::Finish { force }, _) => return end::finish(&admin.admin, &chosen().await?, *force, output.output).await,
+        (_, Some(url)) => url.clone(),
+        (_, None) => chosen().await?.source.url,
     };
     let source = Endpoint::new(&url, &source)?;
     let rate = rate.map(|rate| rate.0);
@@ -86,7 +116,70 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// The migration from `url`, or else the cluster's only migration.
+async fn choose(admin: &str, url: Option<&str>) -> anyhow::Result<Migration> {
+    let mut records = ledger::list(admin).await?.migrations;
+    ensure!(!records.is_empty(), "there is no migration: start one with `flotilla migrate run URL`");
+    let sources = Vec::from_iter(records.iter().map(|record| record.source.url.as_str())).join(", ");
+    records.retain(|record| url.is_none_or(|url| url == record.source.url));
+    ensure!(records.len() == 1, "choose a migration with --source: {sources}");
+    Ok(records.remove(0))
+}
+
+/// The logs that match `patterns`. Each pattern must match a log.
+fn select_logs(record: &Migration, patterns: &[String]) -> anyhow::Result<BTreeMap<String, LogEntry>> {
+    let mut logs = notes::logs(record);
+    for pattern in patterns {
+        let is_known = logs.keys().any(|log| is_selected(std::slice::from_ref(pattern), log));
+        ensure!(is_known, "no log of the migration matches {pattern}: see `flotilla migrate status`");
+    }
+    logs.retain(|log, _| is_selected(patterns, log));
+    Ok(logs)
+}
+
 /// Runs a verb with the copy loop.
-async fn drive(_source: &impl source::Source, _context: &Context, _verb: &Verb) -> anyhow::Result<ExitCode> {
-    anyhow::bail!("this build has no copy loop")
+async fn drive(source: &impl source::Source, context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
+    // A wrong address or password fails here, before anything is retried.
+    let identity = source.identity().await?;
+    if let Verb::Run(run) = verb {
+        let ledger = start(context, identity, &run.only).await?;
+        return Box::pin(follow::run(source, &ledger, context.rate)).await;
+    }
+
+    let ledger = &Ledger::new(&context.admin, &choose(&context.admin, Some(&context.source.url)).await?.name).await?;
+    ledger.refresh().await?;
+    let request = match verb {
+        Verb::Cutover(Cutover { set, no_rollback, accept_gaps }) => {
+            Request { to: Side::Flotilla, set, copies_back: !no_rollback, accepts_gaps: *accept_gaps }
+        }
+        Verb::Rollback(set) => Request { to: Side::Source, set, copies_back: true, accepts_gaps: false },
+        Verb::Verify(logs) => {
+            let logs = select_logs(&ledger.record(), &logs.topics)?;
+            let mut plan = Box::pin(plan::Survey::take(source, ledger)).await?.plan(None);
+            plan.logs.retain(|log, _| logs.contains_key(log));
+            plan.stopped.retain(|log, _| logs.contains_key(log));
+            let board = &session::Board::default();
+            let session = session::Session { source, ledger, board, plan: &plan, rate: context.rate };
+            return Box::pin(verify::run(&session, context.format)).await;
+        }
+        _ => anyhow::bail!("this command does not use the source"),
+    };
+    Box::pin(switch::run(source, ledger, context, request)).await
+}
+
+/// Creates or resumes the migration, and fences an earlier `run`.
+async fn start(context: &Context, identity: String, only: &[String]) -> anyhow::Result<Ledger> {
+    let url = context.source.url.clone();
+    let is_same = |known: &MigrationSource| known.url == url || (!identity.is_empty() && known.identity == identity);
+    let known = ledger::list(&context.admin).await?.migrations.into_iter().find(|record| is_same(&record.source));
+    let name = format!("{}:{}", context.source.protocol.scheme(), context.source.addresses[0].replace(['[', ']'], ""));
+    let known = known.unwrap_or_else(|| Migration { name, ..Migration::default() });
+
+    // A restart without --only must not begin to copy everything.
+    let only = if only.is_empty() { known.source.only } else { only.to_vec() };
+    let ledger = Ledger::new(&context.admin, &known.name).await?;
+    let start = MigrationAction::Start(MigrationSource { url, identity, only });
+    let epoch = ledger.act(start, vec![notes::unset(notes::LAGS)]).await?.context("the migration has just ended")?;
+    ledger.fence.replace(Fence::Epoch(epoch));
+    Ok(ledger)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
@@ -35,6 +35,11 @@ const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(60);
 const BULK_DEADLINE: Duration = Duration::from_secs(15 * 60);
 /// A piece of a backup may hold a snapshot and an entry.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+struct Body {
+    content_type: &'static str,
+    bytes: Bytes,
+}
 
 pub struct Response {
     pub status: u16,
@@ -120,6 +125,12 @@ pub async fn bulk(address: &str, path: &str, body: Option<&Value>) -> anyhow::Re
     let (method, within) =
         if body.is_some() { (Method::POST, BULK_DEADLINE) } else { (Method::GET, DOWNLOAD_DEADLINE) };
     send_within(&choose(address).await?, method, path, body, within).await
+}
+
+/// Posts `bytes` to the node at `host`.
+pub async fn upload(host: &str, path: &str, bytes: Bytes) -> anyhow::Result<Response> {
+    let body = Body { content_type: "application/octet-stream", bytes };
+    request(host, Method::POST, path, Some(body), CHANGE_DEADLINE).await.map(as_text)
 }
 
 /// Puts `body` as JSON at `path`.
@@ -209,17 +220,21 @@ async fn send_within(
     body: Option<&Value>,
     within: Duration,
 ) -> anyhow::Result<Response> {
-    let response = request(host, method, path, body, within).await?;
+    let body = body.map(|body| Body { content_type: "application/json", bytes: body.to_string().into() });
+    request(host, method, path, body, within).await.map(as_text)
+}
+
+fn as_text(response: hyper::Response<Bytes>) -> Response {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let lacks = response.headers().get(INCOMPLETE).map(|lacks| text(lacks.as_bytes()));
-    Ok(Response { status: response.status().as_u16(), body: text(response.body()), lacks })
+    Response { status: response.status().as_u16(), body: text(response.body()), lacks }
 }
 
 async fn request(
     host: &str,
     method: Method,
     path: &str,
-    body: Option<&Value>,
+    body: Option<Body>,
     within: Duration,
 ) -> anyhow::Result<hyper::Response<Bytes>> {
     ensure!(!has_empty_name(path), "a name is empty: if you used a shell variable, check that it is set");
@@ -228,8 +243,8 @@ async fn request(
         .into_iter()
         .fold(request, |request, login| request.header(AUTHORIZATION, login));
     let request = match body {
-        Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string()),
-        None => request.body(String::new()),
+        Some(body) => request.header(CONTENT_TYPE, body.content_type).body(Full::new(body.bytes)),
+        None => request.body(Full::default()),
     };
     let request = request.with_context(|| format!("{}{path} is not a valid URL", url(host)))?;
     let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
@@ -243,7 +258,7 @@ fn has_empty_name(path: &str) -> bool {
     path.ends_with('/') || path.contains("//")
 }
 
-async fn exchange(host: &str, request: Request<String>) -> anyhow::Result<hyper::Response<Bytes>> {
+async fn exchange(host: &str, request: Request<Full<Bytes>>) -> anyhow::Result<hyper::Response<Bytes>> {
     let stream = credentials::for_admin(host).dial(host).await.map_err(|cause| {
         let hint = connect_hint(&cause);
         anyhow!(cause).context(format!("cannot connect to {}{hint}", url(host)))

@@ -66,7 +66,11 @@ pub enum Verb {
     Abort(Logs),
     /// End the migration and give up the way back. Does not need the source
     #[command(after_help = "Examples:\n  flotilla migrate finish")]
-    Finish,
+    Finish {
+        /// Also make mirrors writable as they are, because the source is lost
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -4,22 +4,15 @@
 //! method should fail quickly, and reconnect on its next call. All offsets are Flotilla's: a NATS sequence less one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use serde::{Deserialize, Serialize};
+use node_core::mirrors::PlacedBatch;
 use wire::kafka::batch::Batch;
 
 use super::ledger::Ledger;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "snake_case")]
-pub enum Side {
-    Source,
-    Flotilla,
-}
+pub use super::notes::{Partition, Side};
 
 /// A topic or a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,19 +26,6 @@ pub struct Log {
     pub is_sparse: bool,
     /// `delete.retention.ms` of a compacted topic.
     pub tombstone_retention: Option<Duration>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Partition {
-    /// [`Log::name`].
-    pub log: String,
-    pub index: i32,
-}
-
-impl fmt::Display for Partition {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}/{}", self.log, self.index)
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +53,8 @@ pub enum Fault {
     /// The record is damaged, too large or in an old format. The loop stops the log.
     #[error("the record at offset {offset} cannot be copied: {reason}")]
     Record { offset: i64, reason: String },
+    #[error("the sides do not match at offset {offset}: {reason}")]
+    Mismatch { offset: i64, reason: &'static str },
     /// The source has records that did not come from Flotilla. The loop stops the log.
     #[error("the source was written after the cutover, from offset {offset}")]
     Diverged { offset: i64 },
@@ -122,6 +104,16 @@ pub trait Source {
     /// Reads from the start of each range, without waiting for new records. It may stop before the end or pass it.
     /// Returns about `bytes_max` in total, and at least one batch. Earlier ranges have priority.
     async fn read(&self, side: Side, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk>;
+
+    /// Adds what a mirror needs to know about a batch besides its bytes.
+    fn place(&self, _log: &str, batch: &Batch) -> Result<PlacedBatch, Fault> {
+        Ok(PlacedBatch { bytes: batch.bytes().clone(), ..PlacedBatch::default() })
+    }
+
+    /// Whether the log's start passes records because they are finished or replaced. Those records are no gap.
+    fn trims_finished(&self, _log: &str) -> bool {
+        false
+    }
 
     /// The offsets in `copied` that the source has deleted and the mirror may still have. Called for sparse logs.
     async fn deleted(&self, _partition: &Partition, _copied: Range<i64>) -> Result<Vec<Range<i64>>> {

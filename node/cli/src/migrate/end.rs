@@ -1,0 +1,59 @@
+//! `abort` and `finish`, which need no source. The cluster refuses to delete records that the source may lack.
+
+use std::process::ExitCode;
+
+use anyhow::{Result, bail};
+use node_core::migrations::{Migration, MigrationAction};
+use serde_json::json;
+
+use super::ledger::Ledger;
+use super::notes::{self, Side, StopCause};
+use super::{claim, select_logs};
+use crate::output::{self, Format};
+
+pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format: Format) -> Result<ExitCode> {
+    let logs = select_logs(record, patterns)?;
+    let ledger = Ledger::new(admin, &record.name).await?;
+    let delete = async {
+        for log in logs.keys() {
+            if let Some(group) = notes::readers(&ledger.record(), log, Side::Flotilla).first() {
+                bail!("group {group} reads {log} in Flotilla: move it back with `flotilla migrate rollback` first");
+            }
+        }
+        if patterns.is_empty() {
+            ledger.act(MigrationAction::Abort { topics: None }, Vec::new()).await.map(drop)
+        } else {
+            ledger.abort(&logs).await
+        }
+    };
+    match claim::holding(&ledger, logs.keys().cloned().collect(), delete).await {
+        // The renewal of the claim can be the first to learn of the end.
+        Err(error) if patterns.is_empty() && matches!(error.downcast_ref(), Some(super::ledger::Dismissed::Ended)) => {}
+        outcome => outcome?,
+    }
+
+    let next = if patterns.is_empty() { "the migration has ended" } else { "`run` copies again what --only selects" };
+    output::print(format, &json!({"deleted": Vec::from_iter(logs.keys())}), |_| {
+        format!("deleted {}; {next}\n", output::counted(logs.len() as u64, "mirror"))
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format) -> Result<ExitCode> {
+    let logs = Vec::from_iter(notes::logs(record).into_keys());
+    for log in &logs {
+        if !force && notes::stop(record, log).is_some_and(|stop| stop.cause == StopCause::Diverged) {
+            bail!("the source has late records of {log}: fetch them with `cutover --late`, or leave them with --force");
+        }
+    }
+    let ledger = Ledger::new(admin, &record.name).await?;
+    ledger.act(MigrationAction::Finish { topics: None, force }, Vec::new()).await?;
+
+    for log in &logs {
+        for group in notes::readers(record, log, Side::Source) {
+            output::warn(format!("group {group} has not moved, and gets no more records of {log} at the source"));
+        }
+    }
+    output::print(format, &json!({"released": logs}), |_| "the migration has ended\n".to_owned())?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,185 @@
+//! Copies the positions of groups from their active side to the other side.
+//!
+//! Invariants: a position is never written beyond the copied end, and never over a commit that the migration did not
+//! write. To recognize its own commits after a kill, the migration stores each one before it writes it.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use node_core::migrations::NoteChange;
+use tokio::time::{Instant, sleep};
+
+use super::ledger::Stage;
+use super::notes::{self, Written};
+use super::plan::all_bounds;
+use super::session::{POLL_INTERVAL, Session};
+use super::source::{Partition, Position, Positions, Side, Source};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub type Groups = BTreeMap<String, Positions>;
+
+/// What to write for one group.
+#[derive(Default)]
+pub struct Update {
+    /// The positions that the destination has.
+    pub current: Positions,
+    /// The positions that the destination should have.
+    pub wanted: Positions,
+    pub conflict: Option<String>,
+    /// A partition whose position lies beyond the copied end.
+    pub ahead: Option<Partition>,
+}
+
+impl Update {
+    pub fn changes(&self) -> Positions {
+        let mut changes = self.wanted.clone();
+        changes.retain(|partition, position| self.current.get(partition) != Some(position));
+        changes
+    }
+}
+
+/// `surveyed_at` is the last time at which the plan had all logs.
+pub async fn run<S: Source>(session: &Session<'_, S>, from: Side, surveyed_at: &Cell<Instant>) -> Result<()> {
+    loop {
+        if let Err(error) = Box::pin(copy(session, from, surveyed_at)).await {
+            session.board.wait_for(error.context(format!("positions are not copied to {}", from.other().in_words())));
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn copy<S: Source>(session: &Session<'_, S>, from: Side, surveyed_at: &Cell<Instant>) -> Result<()> {
+    let Session { source, ledger, board, plan, .. } = session;
+    let record = ledger.record();
+    if !S::HAS_WAY_BACK || record.note(notes::CLAIM).is_some() || (from == Side::Flotilla && record.groups.is_empty()) {
+        return Ok(());
+    }
+    let mut groups = read(session, from).await?;
+    groups.retain(|group, _| {
+        Side::active_in(record.group_side(group)) == from && ledger.note(&notes::one_way_key(group)) != Some(true)
+    });
+    if groups.is_empty() {
+        return Ok(());
+    }
+
+    // Any log can hold the output of the work that these positions mark as done, even a log that is new.
+    let read_at = Instant::now();
+    if let Some((log, _)) = plan.behind.iter().find(|(_, side)| **side == from) {
+        bail!("the copy of {log} has stopped");
+    }
+    let partitions = plan.partitions(|planned| planned.is_copied_from(from));
+    for (partition, bounds) in partitions.iter().zip(all_bounds(*source, from, &partitions).await?) {
+        while surveyed_at.get() < read_at || board.progress(partition).is_none_or(|it| it.copied < bounds.end) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    write(session, from.other(), &prepare(session, from.other(), &groups).await?).await
+}
+
+pub async fn read<S: Source>(session: &Session<'_, S>, side: Side) -> Result<Groups> {
+    let logs = &session.plan.logs;
+    let names = logs.iter().filter(|(_, planned)| planned.state.side != Stage::Returned).map(|(log, _)| log.clone());
+    let mut groups = session.source.positions(side, &names.collect()).await?;
+    for positions in groups.values_mut() {
+        positions.retain(|it, _| logs.get(&it.log).is_some_and(|planned| it.index < planned.log.partitions));
+    }
+    Ok(groups)
+}
+
+/// Translates the positions for side `to`, and looks for conflicts there.
+pub async fn prepare<S: Source>(
+    session: &Session<'_, S>,
+    to: Side,
+    groups: &Groups,
+) -> Result<BTreeMap<String, Update>> {
+    let Session { source, ledger, board, plan, .. } = session;
+    let partitions: BTreeSet<&Partition> = groups.values().flat_map(Positions::keys).collect();
+    let mut partitions: Vec<Partition> = partitions.into_iter().cloned().collect();
+    let mut existing = read(session, to).await?;
+    let bounds = all_bounds(*source, to, &partitions).await?;
+    let bounds: BTreeMap<_, _> = partitions.iter().cloned().zip(bounds).collect();
+    partitions.retain(|partition| plan.logs[&partition.log].state.was_writable);
+    let statuses = session.statuses(&partitions).await?;
+
+    let mut updates = BTreeMap::new();
+    for (group, positions) in groups {
+        let mut update = Update { current: existing.remove(group).unwrap_or_default(), ..Update::default() };
+        for (partition, position) in positions {
+            let planned = &plan.logs[&partition.log];
+            let mut offset = position.offset;
+            let is_copied =
+                !planned.is_copied_from(to.other()) || board.progress(partition).is_some_and(|it| it.copied >= offset);
+            if is_copied && planned.state.copies_back {
+                let moved = session.moved(partition, statuses.get(partition))?;
+                offset = source.translate(ledger, to, &moved, offset).await?;
+            } else if planned.state.was_writable {
+                let opened_at = statuses.get(partition).and_then(|status| status.mirror?.opened_at);
+                offset = offset.min(opened_at.with_context(|| format!("{partition} is unavailable"))?);
+            }
+            if is_copied && offset <= bounds[partition].end {
+                update.wanted.insert(partition.clone(), Position { offset, ..position.clone() });
+            } else {
+                update.ahead = Some(partition.clone());
+            }
+        }
+
+        let mut written: BTreeMap<&str, Written> = BTreeMap::new();
+        for (partition, Position { offset, .. }) in &update.current {
+            let load = || ledger.note(&notes::written_key(&partition.log, group)).unwrap_or_default();
+            let own = written.entry(&partition.log).or_insert_with(load).get(&partition.index);
+            // The position of a share group follows the start of the log.
+            let start = bounds.get(partition).map_or(0, |bounds| bounds.start);
+            let is_own = own.is_some_and(|own| own.iter().any(|own| own == offset || start.max(*own) == *offset));
+            if !is_own && update.wanted.get(partition).is_none_or(|wanted| wanted.offset != *offset) {
+                update.conflict = Some(format!(
+                    "group {group} has also committed in {}, at offset {offset} of {partition}: move it with \
+                     --keep-positions source or --keep-positions flotilla",
+                    to.in_words()
+                ));
+            }
+        }
+        updates.insert(group.clone(), update);
+    }
+    Ok(updates)
+}
+
+/// A group with a conflict keeps its positions. A group that fails does not hold up the others.
+pub async fn write<S: Source>(session: &Session<'_, S>, to: Side, updates: &BTreeMap<String, Update>) -> Result<()> {
+    let mut changes = Vec::new();
+    for (group, update) in updates {
+        if let Some(conflict) = &update.conflict {
+            changes.push(notes::set(notes::conflict_key(group), conflict));
+        } else {
+            changes.push(notes::unset(notes::conflict_key(group)));
+            changes.extend(written_notes(group, &update.current, &update.wanted));
+        }
+    }
+    let record = session.ledger.record();
+    changes.retain(|change| record.note(&change.key) != change.value.as_deref());
+    session.ledger.save(changes).await?;
+
+    let mut outcome = Ok(());
+    for (group, update) in updates.iter().filter(|(_, update)| update.conflict.is_none()) {
+        let positions = update.changes();
+        let attempt = async {
+            ensure!(!session.source.has_members(to, group).await?, "it has members in {}", to.in_words());
+            session.source.write_positions(to, group, &positions).await
+        };
+        if !positions.is_empty() {
+            outcome = outcome.and(attempt.await.with_context(|| format!("group {group}")));
+        }
+    }
+    outcome
+}
+
+/// Marks both sets of positions as the migration's own.
+pub fn written_notes(group: &str, before: &Positions, after: &Positions) -> Vec<NoteChange> {
+    let mut logs: BTreeMap<&str, Written> = BTreeMap::new();
+    for (partition, Position { offset, .. }) in before.iter().chain(after) {
+        logs.entry(&partition.log).or_default().entry(partition.index).or_insert([*offset; 2])[1] = *offset;
+    }
+    logs.iter().map(|(log, written)| notes::set(notes::written_key(log, group), written)).collect()
+}

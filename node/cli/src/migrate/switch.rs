@@ -1,0 +1,428 @@
+//! `cutover` and `rollback`: moves a set of logs and groups to the other side.
+//!
+//! The command claims the logs and runs the copy itself, so it works with or without `run`. It waits until the
+//! application has stopped and the tail is verified, writes the positions, and records one decision for the whole set.
+//! Every step before the decision can be repeated, and repeating the decision completes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use node_core::migrations::{MigrationAction, NoteChange};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::args::Move;
+use super::ledger::{Ledger, RETRY_DELAY, Stage};
+use super::notes::{self, LogEntry, StopCause};
+use super::plan::{Plan, Survey, all_bounds};
+use super::positions::{self, Groups, Update};
+use super::session::{Board, Session};
+use super::source::{Partition, Side, Source};
+use super::{Context, claim, copy, moved, select_logs};
+use crate::output;
+
+/// How long ends and positions must stay the same.
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
+
+pub struct Request<'a> {
+    pub to: Side,
+    pub set: &'a Move,
+    pub copies_back: bool,
+    pub accepts_gaps: bool,
+}
+
+struct Switch<'a, S> {
+    source: &'a S,
+    ledger: &'a Ledger,
+    rate: Option<u64>,
+    request: Request<'a>,
+    board: Board,
+    logs: BTreeMap<String, LogEntry>,
+    /// The logs of the set, and the other logs that its groups read.
+    claimed: BTreeSet<String>,
+}
+
+/// What must not change while the set moves.
+#[derive(PartialEq)]
+struct Snapshot {
+    groups: Groups,
+    ends: Vec<i64>,
+}
+
+pub async fn run<S: Source>(source: &S, ledger: &Ledger, context: &Context, request: Request<'_>) -> Result<ExitCode> {
+    let Request { to, set, .. } = request;
+    ensure!(!set.topics.is_empty() || !set.groups.is_empty(), "name what moves, with --topic or --group");
+    ensure!(set.strings.is_empty(), "--strings applies only to Redis");
+    if !S::HAS_WAY_BACK {
+        ensure!(set.groups.is_empty(), "a consumer moves with its stream: omit --group");
+        ensure!(to == Side::Flotilla, "nothing is copied back to this source, so there is no rollback");
+    }
+    let logs = if set.topics.is_empty() { BTreeMap::new() } else { select_logs(&ledger.record(), &set.topics)? };
+    let claimed = logs.keys().cloned().collect();
+    let mut switch = Switch { source, ledger, rate: context.rate, request, board: Board::default(), logs, claimed };
+    switch.claimed.extend(switch.logs_of_groups().await?);
+    claim::holding(ledger, switch.claimed.clone(), Box::pin(switch.perform())).await?;
+
+    let moved = json!({"side": to, "logs": Vec::from_iter(switch.logs.keys()), "groups": set.groups});
+    output::print(context.format, &moved, |_| {
+        let names = switch.logs.keys().cloned().chain(set.groups.iter().map(|group| format!("group {group}")));
+        format!("moved to {}: {}\nStart the application there.\n", to.in_words(), Vec::from_iter(names).join(", "))
+    })?;
+    let record = ledger.record();
+    if to == Side::Flotilla && !claim::is_running(&record, ledger.now_ms()) {
+        output::warn("start `flotilla migrate run`: without it, nothing is copied and the source is not watched");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl<S: Source> Switch<'_, S> {
+    fn origin(&self) -> Side {
+        self.request.to.other()
+    }
+
+    fn logs_in(&self, stages: &[Stage]) -> BTreeSet<String> {
+        let record = self.ledger.record();
+        let is_in = |entry: &LogEntry| record.topics.get(&entry.topic).is_some_and(|it| stages.contains(&it.side));
+        self.logs.iter().filter(|(_, entry)| is_in(entry)).map(|(log, _)| log.clone()).collect()
+    }
+
+    /// The logs of the set that have not moved yet.
+    fn pending_logs(&self) -> BTreeSet<String> {
+        match self.request.to {
+            Side::Flotilla => self.logs_in(&[Stage::Source]),
+            Side::Source => self.logs_in(&[Stage::Flotilla, Stage::Returning]),
+        }
+    }
+
+    fn pending_groups(&self) -> BTreeSet<String> {
+        let record = self.ledger.record();
+        let groups = self.request.set.groups.iter();
+        groups.filter(|group| Side::active_in(record.group_side(group)) == self.origin()).cloned().collect()
+    }
+
+    fn session<'a>(&'a self, plan: &'a Plan) -> Session<'a, S> {
+        Session { source: self.source, ledger: self.ledger, board: &self.board, plan, rate: self.rate }
+    }
+
+    /// Repeats `attempt` until it succeeds or `--timeout` has passed.
+    async fn retry<T>(&self, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        let deadline = Instant::now() + self.request.set.timeout;
+        loop {
+            match Box::pin(attempt()).await {
+                Err(_) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn logs_of_groups(&self) -> Result<BTreeSet<String>> {
+        let mut logs = BTreeSet::new();
+        if self.request.set.groups.is_empty() {
+            return Ok(logs);
+        }
+        let record = self.ledger.record();
+        let all = notes::logs(&record).into_keys().collect();
+        let theirs = self.retry(async || self.source.positions(Side::Source, &all).await).await?;
+        let ours = self.retry(async || self.source.positions(Side::Flotilla, &all).await).await?;
+        for group in &self.request.set.groups {
+            let partitions = Vec::from_iter(theirs.get(group).into_iter().chain(ours.get(group)).flatten());
+            let has_moved = record.groups.contains_key(group);
+            ensure!(has_moved || !partitions.is_empty(), "group {group} has no position in a log of the migration");
+            ensure!(
+                has_moved || theirs.contains_key(group) || self.request.to == Side::Flotilla,
+                "group {group} began in Flotilla: add it with `flotilla migrate cutover --group {group}` first"
+            );
+            logs.extend(partitions.into_iter().map(|(partition, _)| partition.log.clone()));
+        }
+        Ok(logs)
+    }
+
+    async fn perform(&self) -> Result<()> {
+        self.check()?;
+        self.ledger.act(MigrationAction::Align, Vec::new()).await.map_err(|error| self.board.wait_for(error)).ok();
+        if self.request.set.late {
+            Box::pin(self.append_late()).await?;
+        }
+
+        let plan = self.plan().await?;
+        let session = self.session(&plan);
+        let mut changes = Vec::new();
+        if !self.pending_logs().is_empty() || !self.pending_groups().is_empty() {
+            changes = tokio::select! {
+                changes = Box::pin(self.hand_over(&session)) => changes?,
+                Err(error) = Box::pin(copy::run(&session)) => return Err(error),
+                Err(error) = Box::pin(moved::run(&session)) => return Err(error),
+            };
+        }
+
+        let Request { to, set, copies_back, .. } = self.request;
+        for group in &set.groups {
+            changes.push(notes::set(notes::one_way_key(group), &!copies_back));
+        }
+        match to {
+            Side::Flotilla => self.decide(&self.logs.keys().cloned().collect(), Stage::Flotilla, Some(changes)).await,
+            Side::Source => self.decide(&self.pending_logs(), Stage::Returned, Some(changes)).await,
+        }
+    }
+
+    /// Refuses what the record alone shows to be unsafe.
+    fn check(&self) -> Result<()> {
+        let record = self.ledger.record();
+        let Request { to, set, copies_back, accepts_gaps } = self.request;
+        for (log, entry) in notes::logs(&record).iter().filter(|(log, _)| self.claimed.contains(*log)) {
+            let state = &record.topics[&entry.topic];
+            let is_moving = self.logs.contains_key(log);
+            let staying = notes::readers(&record, log, to.other()).into_iter().find(|it| !set.groups.contains(it));
+            match (to, state.side) {
+                (Side::Flotilla, Stage::Returned) => {
+                    bail!("{log} was rolled back: copy it again with `flotilla migrate abort --topic {log}`")
+                }
+                (Side::Flotilla, Stage::Source) => {
+                    if let Some(gap) = notes::gaps(&record, log).first().filter(|_| !accepts_gaps) {
+                        bail!("{log}: {gap}. To continue without those records, use --accept-gaps");
+                    }
+                    ensure!(
+                        S::HAS_WAY_BACK || !copies_back,
+                        "nothing is copied back to this source, so the cutover is final: confirm with --no-rollback"
+                    );
+                }
+                (Side::Source, Stage::Flotilla | Stage::Returning) => {
+                    ensure!(state.copies_back, "{log} has moved with --no-rollback, so the source lacks its records");
+                    if let Some(group) = staying.filter(|_| is_moving) {
+                        bail!("group {group} reads {log} in Flotilla, and would get no more records: add its --group");
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn plan(&self) -> Result<Plan> {
+        let survey =
+            async || Survey::take(self.source, self.ledger).await?.reconcile(|it| self.claimed.contains(it)).await;
+        self.retry(survey).await?.narrowed(&self.claimed)
+    }
+
+    /// With `changes`, the decision is the final one and includes the groups.
+    async fn decide(&self, logs: &BTreeSet<String>, side: Stage, changes: Option<Vec<NoteChange>>) -> Result<()> {
+        let topics = logs.iter().map(|log| self.logs[log].topic.clone()).collect();
+        let groups = if changes.is_some() { self.request.set.groups.clone() } else { Vec::new() };
+        let action = MigrationAction::Decide { topics, groups, side, copies_back: self.request.copies_back };
+        self.ledger.act(action, changes.unwrap_or_default()).await.map(drop)
+    }
+
+    /// Does everything before the decision, and returns the notes that go with it.
+    async fn hand_over(&self, session: &Session<'_, S>) -> Result<Vec<NoteChange>> {
+        let logs = self.pending_logs();
+        let partitions = session.plan.partitions(|planned| logs.contains(&planned.log.name));
+        let mut changes = Vec::new();
+        output::note("waiting until the application has stopped and its records are verified");
+        let snapshot = if self.request.to == Side::Flotilla {
+            changes.extend(self.prepare_cutover(session.plan).await?);
+            self.await_quiet(session, &partitions, QUIET_PERIOD).await?
+        } else {
+            // Whatever can refuse the rollback comes before the logs become read-only.
+            let snapshot = self.await_quiet(session, &[], QUIET_PERIOD).await?;
+            self.resolve(
+                self.retry(async || positions::prepare(session, Side::Source, &snapshot.groups).await).await?,
+            )?;
+            self.decide(&logs, Stage::Returning, None).await?;
+            self.await_quiet(session, &partitions, Duration::ZERO).await?
+        };
+        self.check()?;
+
+        if S::HAS_WAY_BACK {
+            self.move_positions(session, &snapshot.groups).await?;
+            changes.extend(snapshot.groups.iter().flat_map(|(group, at)| positions::written_notes(group, at, at)));
+        }
+        if self.request.to == Side::Flotilla {
+            for partition in &partitions {
+                self.retry(async || copy::follow_deletions(session, partition).await).await?;
+            }
+            for planned in session.plan.logs.values().filter(|planned| logs.contains(&planned.log.name)) {
+                Box::pin(self.source.before_cutover(&planned.log)).await?;
+            }
+        } else {
+            self.warn_of_offsets(session, &partitions, &snapshot.ends).await?;
+        }
+
+        let is_same = self.plan().await?.partitions(|_| true) == session.plan.partitions(|_| true)
+            && self.retry(async || self.snapshot(session, &partitions).await).await? == snapshot;
+        ensure!(is_same, "a client is still active in {}: stop it, and repeat the command", self.origin().in_words());
+        Ok(changes)
+    }
+
+    async fn prepare_cutover(&self, plan: &Plan) -> Result<Option<NoteChange>> {
+        let logs = self.pending_logs();
+        let groups = self.pending_groups();
+        for planned in plan.logs.values().filter(|planned| logs.contains(&planned.log.name)) {
+            self.retry(async || self.source.define(Side::Flotilla, &planned.log).await).await?;
+        }
+        if !self.request.copies_back {
+            for log in &logs {
+                let readers = notes::readers(&self.ledger.record(), log, Side::Source);
+                for group in readers.iter().filter(|group| !groups.contains(*group)) {
+                    output::warn(format!("group {group} stays at the source, where {log} gets no more records"));
+                }
+            }
+            return Ok(None);
+        }
+
+        Box::pin(self.source.prepare_way_back(&logs, &groups)).await?;
+        if self.ledger.record().note(notes::EARLIER_LOGS).is_some() {
+            return Ok(None);
+        }
+        let earlier = self.retry(async || self.source.logs(Side::Flotilla, &[]).await).await?;
+        Ok(Some(notes::set(notes::EARLIER_LOGS, &Vec::from_iter(earlier.iter().map(|log| &log.name)))))
+    }
+
+    async fn snapshot(&self, session: &Session<'_, S>, partitions: &[Partition]) -> Result<Snapshot> {
+        let side = self.origin();
+        let mut names = self.pending_groups();
+        let mut groups = Groups::new();
+        if !S::HAS_WAY_BACK {
+            groups = self.source.positions(side, &self.pending_logs()).await?;
+            names.extend(groups.keys().cloned());
+        } else if !names.is_empty() {
+            groups = positions::read(session, side).await?;
+            groups.retain(|group, _| names.contains(group));
+        }
+        for group in &names {
+            let has_members = self.source.has_members(side, group).await?;
+            ensure!(!has_members, "group {group} still has members in {}: stop them", side.in_words());
+        }
+
+        let mut ends = Vec::new();
+        for (partition, bounds) in partitions.iter().zip(all_bounds(self.source, side, partitions).await?) {
+            let offset = bounds.stable_end;
+            ensure!(offset == bounds.end, "{partition} has an open transaction from offset {offset}: let it end");
+            ends.push(bounds.end);
+        }
+        Ok(Snapshot { groups, ends })
+    }
+
+    /// Waits until nothing has changed for `period`, and `partitions` are copied and verified.
+    async fn await_quiet(
+        &self,
+        session: &Session<'_, S>,
+        partitions: &[Partition],
+        period: Duration,
+    ) -> Result<Snapshot> {
+        let timeout = self.request.set.timeout + period;
+        let mut deadline = Instant::now() + timeout;
+        let mut quiet: Option<(Instant, Snapshot)> = None;
+        let mut least_lag = u64::MAX;
+        loop {
+            let obstacle = match (Box::pin(self.snapshot(session, partitions)).await, &quiet) {
+                (Ok(snapshot), Some((since, earlier))) if snapshot == *earlier && since.elapsed() >= period => {
+                    let progress = |it| self.board.progress(it).filter(|progress| progress.observed_at >= *since);
+                    let lag: Option<u64> = partitions.iter().map(|it| Some(progress(it)?.lag)).sum();
+                    match lag {
+                        Some(0) => return Ok(snapshot),
+                        Some(lag) if lag < least_lag => {
+                            least_lag = lag;
+                            deadline = Instant::now() + timeout;
+                        }
+                        _ => {}
+                    }
+                    self.board.obstacle().unwrap_or_else(|| "the copy makes no progress".to_owned())
+                }
+                (Ok(snapshot), _) => {
+                    quiet = quiet.filter(|(_, earlier)| *earlier == snapshot).or(Some((Instant::now(), snapshot)));
+                    format!("clients still write or consume in {}: stop them", self.origin().in_words())
+                }
+                (Err(error), _) => {
+                    quiet = None;
+                    format!("{error:#}")
+                }
+            };
+            ensure!(Instant::now() < deadline, "{obstacle}");
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Settles conflicts as `--keep-positions` says.
+    fn resolve(&self, mut updates: BTreeMap<String, Update>) -> Result<BTreeMap<String, Update>> {
+        for (group, update) in &mut updates {
+            let Some(conflict) = update.conflict.take() else { continue };
+            if self.request.set.keep_positions.context(conflict)? == self.request.to {
+                update.wanted.extend(update.current.clone());
+            }
+            if let Some(partition) = update.current.keys().find(|it| !update.wanted.contains_key(it)) {
+                ensure!(
+                    update.ahead.is_some(),
+                    "group {group} has no position for {partition} in {}: commit one there",
+                    self.origin().in_words()
+                );
+            }
+        }
+        Ok(updates)
+    }
+
+    async fn move_positions(&self, session: &Session<'_, S>, groups: &Groups) -> Result<()> {
+        let to = self.request.to;
+        let prepare = async || {
+            let updates = positions::prepare(session, to, groups).await?;
+            if let Some((group, partition)) = updates.iter().find_map(|(group, it)| Some((group, it.ahead.as_ref()?))) {
+                bail!("the position of group {group} lies beyond the copied end of {partition}");
+            }
+            Ok(updates)
+        };
+        let updates = self.resolve(self.retry(prepare).await?)?;
+        self.retry(async || {
+            positions::write(session, to, &updates).await?;
+            let stored = positions::read(session, to).await?;
+            for (group, update) in &updates {
+                for (partition, position) in update.changes() {
+                    let offset = stored.get(group).and_then(|stored| Some(stored.get(&partition)?.offset));
+                    ensure!(offset == Some(position.offset), "the position of {group} in {partition} was not stored");
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn warn_of_offsets(&self, session: &Session<'_, S>, partitions: &[Partition], ends: &[i64]) -> Result<()> {
+        let bounds = self.retry(async || all_bounds(session.source, Side::Source, partitions).await).await?;
+        let shifted = partitions.iter().zip(bounds).zip(ends).filter(|((_, bounds), end)| bounds.end != **end);
+        for log in BTreeSet::from_iter(shifted.map(|((partition, _), _)| &partition.log)) {
+            output::warn(format!(
+                "the offsets of {log} differ at the source: reset offsets that are kept outside Kafka"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Gives the chosen side the records that only the other side has, and lets the copy continue.
+    async fn append_late(&self) -> Result<()> {
+        let to = self.request.to;
+        let logs = self.logs_in(&[Stage::Flotilla, Stage::Returning]);
+        let survey = self.retry(async || Survey::take(self.source, self.ledger).await).await?;
+        let plan = survey.plan(Some(StopCause::Diverged)).narrowed(&logs)?;
+        match to {
+            Side::Flotilla => self.decide(&self.logs_in(&[Stage::Returning]), Stage::Flotilla, None).await?,
+            Side::Source => self.decide(&logs, Stage::Returning, None).await?,
+        }
+
+        let session = self.session(&plan);
+        let partitions = plan.partitions(|_| true);
+        let snapshot = self.retry(async || self.snapshot(&session, &partitions).await).await?;
+        let statuses = session.statuses(&partitions).await?;
+        for (partition, end) in partitions.iter().zip(snapshot.ends) {
+            let moved = session.moved(partition, statuses.get(partition))?;
+            let count = Box::pin(self.source.append_late(self.ledger, to, &moved)).await?;
+            if !plan.logs[&partition.log].state.copies_back {
+                self.ledger.save(vec![notes::set(notes::late_key(partition), &end)]).await?;
+            }
+            if count > 0 {
+                let records = output::counted(count, "late record");
+                output::note(format!("appended {records} to {partition} in {}, out of order", to.in_words()));
+            }
+        }
+        self.ledger.save(logs.iter().map(|log| notes::unset(notes::stop_key(log))).collect()).await
+    }
+}
