@@ -28,7 +28,7 @@ use wire::kafka::{ErrorCode, Str};
 pub use admin::{ConfigChange, ConfigEntry};
 pub use commits::{Commit, Commits, GroupType};
 pub use connection::{Connection, common_version};
-pub use consumer::{Fetched, Position, UNPACKED_BYTES_MAX};
+pub use consumer::{FetchLimits, Fetched, Position, UNPACKED_BYTES_MAX};
 pub use error::{Error, connect_hint};
 pub use extents::{Extent, TopicPartition};
 pub use group::Offsets;

@@ -80,7 +80,7 @@ async fn dry_run(context: &Context, run: &Run) -> anyhow::Result<ExitCode> {
         Protocol::Nats => Box::pin(nats::assess(context, run)).await?,
         Protocol::Redis => Box::pin(redis::assess(context, run)).await?,
         Protocol::Amqp => Box::pin(rabbitmq::assess(context, run)).await?,
-        _ => anyhow::bail!("this build has no dry run for this source"),
+        Protocol::Kafka => Box::pin(kafka::assess(context, run)).await?,
     };
     report.print(context.format, context.rate)
 }

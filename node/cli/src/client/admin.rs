@@ -23,7 +23,7 @@ const TIMEOUT_MS: i32 = 15_000;
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
-const KINDS_PER_REQUEST: usize = 1_000;
+const TOPICS_PER_REQUEST: usize = 1_000;
 
 /// One change of a topic's or a group's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,25 +198,33 @@ impl Client {
 
     /// The kinds of log that these topics hold, as far as the node names them.
     pub async fn kinds(&self, names: &[&str]) -> Result<BTreeMap<String, LogKind>, Error> {
+        let configs = self.configs_of_topics(names, &[LogKind::CONFIG]).await?.into_iter();
+        Ok(configs.filter_map(|(name, values)| Some((name, LogKind::of_key(values.get(LogKind::CONFIG)?)?))).collect())
+    }
+
+    /// The values of some keys, by topic. A topic that cannot be described has no values.
+    pub async fn configs_of_topics(
+        &self,
+        names: &[&str],
+        keys: &[&str],
+    ) -> Result<BTreeMap<String, BTreeMap<String, String>>, Error> {
         let resource = |name: &&str| DescribeConfigsResource {
             resource_type: TOPIC,
             resource_name: text(name),
-            configuration_keys: Some(vec![text(LogKind::CONFIG)]),
+            configuration_keys: Some(keys.iter().copied().map(text).collect()),
             ..Default::default()
         };
-        let mut kinds = BTreeMap::new();
-        for some in names.chunks(KINDS_PER_REQUEST) {
+        let mut topics = BTreeMap::new();
+        for some in names.chunks(TOPICS_PER_REQUEST) {
             let request =
                 DescribeConfigsRequest { resources: some.iter().map(resource).collect(), ..Default::default() };
-            let response = self.any().await?.call(&request).await?;
-            for result in response.results {
-                let key = result.configs.first().and_then(|config| config.value.as_ref());
-                if let Some(kind) = key.and_then(|key| LogKind::of_key(key.as_str())) {
-                    kinds.insert(result.resource_name.to_string(), kind);
-                }
+            for result in self.any().await?.call(&request).await?.results {
+                let values =
+                    result.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string())));
+                topics.insert(result.resource_name.to_string(), values.collect());
             }
         }
-        Ok(kinds)
+        Ok(topics)
     }
 
     /// The value of one config on any one node; `None` if that node lacks the key.

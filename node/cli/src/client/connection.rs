@@ -42,6 +42,17 @@ impl Drop for Connection {
     }
 }
 
+/// Closes the connection if a call fails or is dropped in the middle of its request.
+struct PartialWrite<'a>(Option<&'a Arc<Pipeline>>);
+
+impl Drop for PartialWrite<'_> {
+    fn drop(&mut self) {
+        if let Some(pipeline) = self.0 {
+            pipeline.lock().take();
+        }
+    }
+}
+
 /// The highest version of an API this client sends: those that name a topic, and do not need its id.
 fn newest(api: ApiKey) -> i16 {
     match api {
@@ -103,9 +114,11 @@ impl Connection {
                 Some(pipeline) => pipeline.push_back((correlation, sender)),
                 None => return Err(gone()),
             }
+            let mut unfinished = PartialWrite(Some(&self.pipeline));
             if writer.write_all(&bytes).await.is_err() || writer.flush().await.is_err() {
                 return Err(gone());
             }
+            unfinished.0.take();
         }
         let Ok(frame) = tokio::time::timeout(ANSWER_DEADLINE, answer).await else {
             // Later responses would wait behind the missing one, so the next request needs a new connection.

@@ -12,7 +12,7 @@ use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{FetchRequest, ListOffsetsRequest};
 
-use super::{Backoff, COMMAND_TIMEOUT, Client, Error, text};
+use super::{Backoff, COMMAND_TIMEOUT, Client, Error, TopicPartition, text};
 
 /// Most bytes one batch may unpack to.
 pub const UNPACKED_BYTES_MAX: usize = 256 << 20;
@@ -31,6 +31,13 @@ pub struct Position {
     pub partition: i32,
     /// Next offset.
     pub offset: i64,
+}
+
+#[derive(Clone, Copy)]
+pub struct FetchLimits {
+    pub wait: Duration,
+    pub bytes: i32,
+    pub partition_bytes: i32,
 }
 
 /// What one fetch gave for one partition.
@@ -60,11 +67,15 @@ impl Fetched {
         Ok(records)
     }
 
-    /// The batches that are neither markers nor aborted; advances `position` past those too.
+    /// The batches that are neither markers nor aborted; advances `position` past those too. Stops before an
+    /// invalid batch, and fails only if that is the first.
     pub fn committed_batches(&self, position: &mut Position) -> Result<Vec<Batch>, Error> {
         let mut aborted = self.aborted.clone();
         let mut committed = Vec::new();
-        for batch in read_batches(self.batches.clone()) {
+        for (index, batch) in read_batches(self.batches.clone()).enumerate() {
+            if batch.is_err() && index > 0 {
+                break;
+            }
             let batch = batch?;
             let header = *batch.header();
             let next = header.base_offset + i64::from(header.last_offset_delta) + 1;
@@ -141,60 +152,78 @@ impl Client {
     /// Sends one Fetch to the leader of the first position, and waits up to `wait` for data. The positions must be of
     /// one topic. Partitions that are led elsewhere are left out, and their cached leader is forgotten.
     pub async fn fetch(&self, positions: &[Position], wait: Duration) -> Result<Vec<Fetched>, Error> {
-        self.fetch_at_most(positions, wait, PARTITION_BYTES).await
+        let Some(first) = positions.first() else { return Ok(Vec::new()) };
+        let address = self.leader_address(&first.topic, first.partition).await?;
+        let limits = FetchLimits { wait, bytes: FETCH_BYTES, partition_bytes: PARTITION_BYTES };
+        let mut fetched = Vec::new();
+        for (_, outcome) in self.fetch_from(&address, positions, limits).await? {
+            match outcome {
+                Err(error) if error.is_retriable() => {}
+                outcome => fetched.push(outcome?),
+            }
+        }
+        Ok(fetched)
     }
 
     /// Reads about `bytes` of one partition, and at least one batch. Does not wait for data, and does not retry.
     pub async fn fetch_partition(&self, position: &Position, bytes: i32) -> Result<Fetched, Error> {
-        let fetched = self.fetch_at_most(std::slice::from_ref(position), Duration::ZERO, bytes).await;
-        fetched.inspect_err(|_| self.forget_leader(&position.topic, position.partition))?.pop().ok_or(Error::NoLeader)
+        let address = self.leader_address(&position.topic, position.partition).await?;
+        let limits = FetchLimits { wait: Duration::ZERO, bytes, partition_bytes: bytes };
+        self.fetch_from(&address, std::slice::from_ref(position), limits).await?.pop().ok_or(Error::NoLeader)?.1
     }
 
-    async fn fetch_at_most(
+    /// Sends one Fetch for partitions of any topics to one broker. Earlier positions have priority.
+    pub async fn fetch_from(
         &self,
+        address: &str,
         positions: &[Position],
-        wait: Duration,
-        partition_max_bytes: i32,
-    ) -> Result<Vec<Fetched>, Error> {
-        let Some(first) = positions.first() else { return Ok(Vec::new()) };
-        let link = self.leader(&first.topic, first.partition).await?;
-        let asked = |position: &Position| FetchPartition {
+        limits: FetchLimits,
+    ) -> Result<Vec<(TopicPartition, Result<Fetched, Error>)>, Error> {
+        let partition = |position: &Position| FetchPartition {
             partition: position.partition,
             fetch_offset: position.offset,
-            partition_max_bytes,
+            partition_max_bytes: limits.partition_bytes,
             ..Default::default()
         };
-        let partitions = positions.iter().map(asked).collect();
+        let topic = |of_topic: &[Position]| FetchTopic {
+            topic: text(&of_topic[0].topic),
+            partitions: of_topic.iter().map(partition).collect(),
+            ..Default::default()
+        };
         let request = FetchRequest {
-            max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+            max_wait_ms: i32::try_from(limits.wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             isolation_level: READ_COMMITTED,
-            max_bytes: FETCH_BYTES,
-            topics: vec![FetchTopic { topic: text(&first.topic), partitions, ..Default::default() }],
+            max_bytes: limits.bytes,
+            topics: positions.chunk_by(|one, other| one.topic == other.topic).map(topic).collect(),
             ..Default::default()
         };
-        let response = link.call(&request).await?;
+        let response = async { self.link(address).await?.call(&request).await }.await;
+        if response.is_err() {
+            positions.iter().for_each(|position| self.forget_leader(&position.topic, position.partition));
+        }
+        let response = response?;
         Error::check(response.error_code)?;
-        let mut fetched = Vec::new();
-        for answer in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            match Error::check(answer.error_code) {
-                Ok(()) => fetched.push(Fetched {
-                    partition: answer.partition_index,
+
+        let mut outcomes = Vec::new();
+        for topic in response.responses {
+            for answer in topic.partitions {
+                let partition = answer.partition_index;
+                if answer.error_code != 0 && answer.error_code != ErrorCode::OffsetNotAvailable.code() {
+                    self.forget_leader(topic.topic.as_str(), partition);
+                }
+                let aborted = answer.aborted_transactions.iter().flatten();
+                let fetched = Fetched {
+                    partition,
                     high_watermark: answer.high_watermark,
                     batches: answer.records.unwrap_or_default(),
-                    aborted: answer
-                        .aborted_transactions
-                        .iter()
-                        .flatten()
-                        .map(|it| (it.producer_id, it.first_offset))
-                        .collect(),
-                }),
-                Err(Error::Code { code: ErrorCode::OffsetNotAvailable, .. }) => {}
-                Err(error) if error.is_retriable() => self.forget_leader(&first.topic, answer.partition_index),
-                Err(error) => return Err(error),
+                    aborted: aborted.map(|it| (it.producer_id, it.first_offset)).collect(),
+                };
+                outcomes
+                    .push(((topic.topic.to_string(), partition), Error::check(answer.error_code).map(|()| fetched)));
             }
         }
-        Ok(fetched)
+        Ok(outcomes)
     }
 
     /// Groups positions by the node that leads them now, so that each group is one fetch.

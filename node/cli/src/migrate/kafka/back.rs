@@ -1,0 +1,206 @@
+//! What happens to partitions after their cutover: the copy back, late records, and the translation of positions.
+//! Invariant: an offset is reported as copied back only after its checkpoint is stored, since Flotilla may then delete
+//! the records below it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use wire::kafka::messages::MetadataRequest;
+use wire::kafka::messages::metadata::MetadataRequestTopic;
+
+use super::pairs::{self, Pair, Translation};
+use super::reader::BatchReader;
+use super::sides::{Sides, bounds, key};
+use super::transfer::{Checkpoint, Transfer};
+use crate::client::{COMMAND_TIMEOUT, Client, Error, text};
+use crate::migrate::ledger::Ledger;
+use crate::migrate::source::{Bounds, Fault, Moved, Outcomes, Partition, Side};
+use crate::output::warn;
+
+const PARTITIONS_IN_FLIGHT: usize = 16;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const CACHED_RUNS_MAX: usize = 1 << 20;
+const CACHED_RANGES_MAX: usize = 4096;
+/// The bit of the operation Write among a topic's authorized operations (KIP-430).
+const WRITE: i32 = 1 << 4;
+
+pub async fn check_may_write(source: &Client, topics: &BTreeSet<String>) -> Result<()> {
+    let named = |name: &String| MetadataRequestTopic { name: Some(text(name)), ..Default::default() };
+    let request = MetadataRequest {
+        topics: Some(topics.iter().map(named).collect()),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    for topic in source.any().await?.call(&request).await?.topics {
+        ensure!(
+            topic.topic_authorized_operations & WRITE != 0,
+            "the source's user may not write to topic {}: allow Write on the topic, or use --no-rollback",
+            topic.name.unwrap_or_default()
+        );
+    }
+    Ok(())
+}
+
+pub async fn copy(sides: &Sides, ledger: &Ledger, moved: &[Moved]) -> Outcomes<i64> {
+    // A checkpoint that is newer than the bounds would look like a truncated log.
+    let checkpoints = Vec::from_iter(moved.iter().map(|moved| Checkpoint::load(ledger, moved)));
+    let partitions = Vec::from_iter(moved.iter().map(|moved| moved.partition.clone()));
+    let mut at_source = bounds(&sides.source, &partitions).await;
+    let mut in_flotilla = bounds(&sides.flotilla, &partitions).await;
+
+    let changed = &Mutex::new(Vec::new());
+    let turns = partitions.iter().zip(checkpoints).map(|(partition, stored)| {
+        let origin = take(&mut in_flotilla, partition);
+        let destination = take(&mut at_source, partition);
+        let turn = async move {
+            let stored = stored?;
+            let checkpoint = stored.clone();
+            let mut transfer = Transfer { sides, ledger, partition, to: Side::Source, checkpoint, records: 0 };
+            let outcome = copy_partition(&mut transfer, origin?, destination?).await;
+            if transfer.checkpoint != stored {
+                changed.lock().push((partition.clone(), transfer.checkpoint));
+            }
+            outcome
+        };
+        async move { (partition.clone(), Box::pin(turn).await) }
+    });
+    let mut outcomes: Outcomes<i64> = stream::iter(turns).buffer_unordered(PARTITIONS_IN_FLIGHT).collect().await;
+
+    let changed = std::mem::take(&mut *changed.lock());
+    if !changed.is_empty()
+        && let Err(error) = ledger.save_checkpoints(&changed).await
+    {
+        outcomes.extend(changed.into_iter().map(|(partition, _)| (partition, Err(anyhow!("{error:#}").into()))));
+    }
+    outcomes
+}
+
+fn take(all: &mut Outcomes<Bounds>, partition: &Partition) -> Result<Bounds, Fault> {
+    all.remove(partition).unwrap_or_else(|| Err(Error::NoLeader.into()))
+}
+
+async fn copy_partition(transfer: &mut Transfer<'_>, origin: Bounds, destination: Bounds) -> Result<i64, Fault> {
+    if !transfer.checkpoint.keeps_source || transfer.checkpoint.back.copied < origin.end {
+        transfer.turn(origin, destination).await?;
+    }
+
+    let Transfer { sides, partition, checkpoint, .. } = transfer;
+    if origin.start > checkpoint.start && !checkpoint.keeps_source {
+        let start = match checkpoint.pairs.translate(Side::Source, origin.start) {
+            Translation::Exact(start) | Translation::AtLeast(start) => start,
+            Translation::Between(pairs) => pairs.start.source,
+        };
+        if start > destination.start {
+            match sides.source.delete_records(&partition.log, partition.index, start).await {
+                Err(error) if !error.is_retriable() => {
+                    warn(format!("the source keeps the records of {partition} below offset {start}: {error}"));
+                }
+                outcome => outcome?,
+            }
+        }
+        checkpoint.start = origin.start;
+    }
+    Ok(checkpoint.back.copied)
+}
+
+pub async fn append_late(sides: &Sides, ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64> {
+    let checkpoint = Checkpoint::load(ledger, moved)?;
+    let mut transfer = Transfer { sides, ledger, partition: &moved.partition, to, checkpoint, records: 0 };
+    let mut goal = None;
+    let mut deadline = Instant::now() + COMMAND_TIMEOUT;
+    loop {
+        let outcome = Box::pin(late_turn(&mut transfer)).await;
+        transfer.save().await?;
+        match outcome {
+            Ok(end) if transfer.flow().copied >= *goal.get_or_insert(end) => return Ok(transfer.records),
+            Ok(_) => deadline = Instant::now() + COMMAND_TIMEOUT,
+            Err(Fault::Diverged { .. }) => transfer.checkpoint.keeps_source = true,
+            Err(Fault::Retry(_)) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
+            Err(fault) => return Err(anyhow!("cannot append the late records of {}: {fault}", moved.partition)),
+        }
+    }
+}
+
+/// Returns the end of the side that has the late records.
+async fn late_turn(transfer: &mut Transfer<'_>) -> Result<i64, Fault> {
+    let Transfer { sides, partition, to, .. } = *transfer;
+    let only = std::slice::from_ref(partition);
+    let destination = take(&mut bounds(sides.client(to), only).await, partition)?;
+    let origin = take(&mut bounds(sides.opposite(to), only).await, partition)?;
+    if origin.stable_end < origin.end {
+        return Err(
+            anyhow!("a producer is still writing, or has a transaction open, at offset {}", origin.stable_end).into()
+        );
+    }
+
+    if to == Side::Flotilla {
+        let Checkpoint { pairs, late, keeps_source, .. } = &mut transfer.checkpoint;
+        *keeps_source = false;
+        late.copied = late.copied.max(pairs.last().source);
+        // Only a writer can have left records that must be read back.
+        late.checked = if late.writer.is_some() { late.checked.max(pairs.last().flotilla) } else { destination.end };
+    }
+    transfer.turn(origin, destination).await?;
+    Ok(origin.end)
+}
+
+/// The offsets that have a record in Flotilla, as runs of consecutive offsets.
+type Runs = Vec<Range<i64>>;
+
+/// Translates positions. Caches what it has read between two pairs, since a slow group stays there for many commits.
+#[derive(Default)]
+pub struct Translator(Mutex<BTreeMap<(Partition, [i64; 2]), Runs>>);
+
+impl Translator {
+    pub fn forget(&self, log: &str) {
+        self.0.lock().retain(|(partition, _), _| partition.log != log);
+    }
+
+    pub async fn translate(&self, sides: &Sides, ledger: &Ledger, to: Side, moved: &Moved, offset: i64) -> Result<i64> {
+        let partition = &moved.partition;
+        let at_least = match Checkpoint::load(ledger, moved)?.pairs.translate(to, offset) {
+            Translation::Exact(offset) => return Ok(offset),
+            Translation::AtLeast(offset) => offset,
+            Translation::Between(between) => {
+                let range = (partition.clone(), [between.start.flotilla, between.end.flotilla]);
+                let cached = self.0.lock().remove(&range);
+                let runs = match cached {
+                    Some(runs) => runs,
+                    None => read_runs(&sides.flotilla, partition, &between).await?,
+                };
+                let counted = pairs::count(&between, &runs, to, offset);
+
+                let mut cache = self.0.lock();
+                if cache.len() > CACHED_RANGES_MAX || cache.values().map(Vec::len).sum::<usize>() > CACHED_RUNS_MAX {
+                    cache.clear();
+                }
+                cache.insert(range, runs);
+                counted
+            }
+        };
+        // A client with a position below the log start resets, by default to the end.
+        Ok(at_least.max(sides.client(to).extent(&key(partition)).await?.start))
+    }
+}
+
+/// A batch that compaction has thinned still spans the offsets of all its records.
+async fn read_runs(flotilla: &Client, partition: &Partition, between: &Range<Pair>) -> Result<Runs> {
+    let from = between.start.flotilla.max(flotilla.extent(&key(partition)).await?.start);
+    let mut batches = BatchReader::new(flotilla, partition, from..between.end.flotilla);
+    let mut runs = Runs::new();
+    while let Some(batch) = batches.next().await? {
+        let start = batch.header().base_offset.max(between.start.flotilla);
+        let end = (batch.header().last_offset() + 1).min(between.end.flotilla);
+        match runs.last_mut() {
+            Some(last) if last.end == start => last.end = end,
+            _ => runs.push(start..end),
+        }
+    }
+    Ok(runs)
+}

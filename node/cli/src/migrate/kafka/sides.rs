@@ -1,0 +1,133 @@
+//! The clients of the two clusters, and what the copy loop reads through either: bounds and batches.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use futures::future::join_all;
+use wire::kafka::batch::{Batch, BatchHeader, NO_PRODUCER};
+use wire::kafka::{BatchError, ErrorCode};
+
+use crate::client::{Client, Error, Extent, FetchLimits, Fetched, Position, TopicPartition};
+use crate::migrate::source::{Bounds, Chunk, Fault, Outcomes, Partition, Side};
+
+/// A fetch of many partitions still has room for a batch of the usual maximum size in each.
+const PARTITION_BYTES_MIN: usize = 2 << 20;
+
+pub struct Sides {
+    pub source: Client,
+    pub flotilla: Client,
+}
+
+impl Sides {
+    pub fn client(&self, side: Side) -> &Client {
+        if side == Side::Source { &self.source } else { &self.flotilla }
+    }
+
+    pub fn opposite(&self, side: Side) -> &Client {
+        if side == Side::Source { &self.flotilla } else { &self.source }
+    }
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Self::Retry(error.into())
+    }
+}
+
+/// The fault for an error in reading or writing the record at `offset`.
+pub fn fault_at(offset: i64, error: Error) -> Fault {
+    use ErrorCode::{CorruptMessage, InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
+    match error {
+        Error::Batch(BatchError::OldMagic { magic }) => {
+            Fault::Record { offset, reason: format!("it has message format v{magic}, which predates Kafka 0.11") }
+        }
+        Error::Batch(_)
+        | Error::Code {
+            code: CorruptMessage | InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge,
+            ..
+        } => Fault::Record { offset, reason: error.to_string() },
+        other => other.into(),
+    }
+}
+
+pub fn key(partition: &Partition) -> TopicPartition {
+    (partition.log.clone(), partition.index)
+}
+
+pub fn position(partition: &Partition, offset: i64) -> Position {
+    Position { topic: partition.log.clone(), partition: partition.index, offset }
+}
+
+pub async fn bounds(client: &Client, partitions: &[Partition]) -> Outcomes<Bounds> {
+    let extents = client.extents(&Vec::from_iter(partitions.iter().map(key))).await;
+    let outcome = |partition: &Partition| match extents.as_ref().map(|extents| extents.get(&key(partition))) {
+        Ok(Some(&Extent { start, stable, end })) => Ok(Bounds { start, stable_end: stable, end }),
+        Ok(None) => Err(Fault::Retry(anyhow!("no leader reports the offsets of {partition}"))),
+        Err(error) => Err(Fault::Retry(anyhow!("{error}"))),
+    };
+    partitions.iter().map(|partition| (partition.clone(), outcome(partition))).collect()
+}
+
+/// Sends one fetch to each leader.
+pub async fn read(client: &Client, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk> {
+    let mut outcomes = Outcomes::new();
+    let mut by_leader = BTreeMap::<String, Vec<Position>>::new();
+    for (partition, range) in ranges {
+        match client.leader_address(&partition.log, partition.index).await {
+            Ok(address) => by_leader.entry(address).or_default().push(position(partition, range.start)),
+            Err(error) => {
+                let is_cluster_away = !matches!(error, Error::NoLeader);
+                outcomes.insert(partition.clone(), Err(error.into()));
+                if is_cluster_away {
+                    break;
+                }
+            }
+        }
+    }
+
+    let bytes = bytes_max / by_leader.len().max(1);
+    let reads = by_leader.into_iter().map(|(address, positions)| read_from(client, address, positions, bytes));
+    outcomes.extend(join_all(reads).await.into_iter().flatten());
+    outcomes
+}
+
+async fn read_from(client: &Client, address: String, positions: Vec<Position>, bytes: usize) -> Outcomes<Chunk> {
+    let limit = |bytes: usize| i32::try_from(bytes.max(1)).unwrap_or(i32::MAX);
+    let partition_bytes = limit((bytes / positions.len()).max(PARTITION_BYTES_MIN));
+    let limits = FetchLimits { wait: Duration::ZERO, bytes: limit(bytes), partition_bytes };
+    let mut answers = client.fetch_from(&address, &positions, limits).await.map(BTreeMap::from_iter);
+
+    let mut outcomes = Outcomes::new();
+    for mut position in positions {
+        let partition = Partition { log: position.topic.clone(), index: position.partition };
+        let outcome = match &mut answers {
+            Ok(answers) => {
+                let fetched = answers.remove(&key(&partition)).unwrap_or(Err(Error::NoLeader));
+                let chunk = fetched.and_then(|fetched| chunk(&fetched, &mut position));
+                chunk.map_err(|error| fault_at(position.offset, error))
+            }
+            Err(error) => Err(Fault::Retry(anyhow!("{error}"))),
+        };
+        outcomes.insert(partition, outcome);
+    }
+    outcomes
+}
+
+fn chunk(fetched: &Fetched, position: &mut Position) -> Result<Chunk, Error> {
+    let batches = fetched.committed_batches(position)?.into_iter().filter(|batch| batch.header().record_count > 0);
+    Ok(Chunk { batches: batches.map(without_producer).collect::<Result<_, _>>()?, next: position.offset })
+}
+
+/// A producer id is valid in only one cluster.
+fn without_producer(batch: Batch) -> Result<Batch, BatchError> {
+    let header = BatchHeader { producer_id: NO_PRODUCER, producer_epoch: -1, base_sequence: -1, ..*batch.header() };
+    if header == *batch.header() {
+        return Ok(batch);
+    }
+    let mut bytes = Bytes::from([&header.to_bytes()[..], &batch.body()[..]].concat());
+    // The last step also renews the CRC.
+    Ok(Batch::take(&mut bytes)?.without_transaction())
+}
