@@ -27,6 +27,7 @@ mod source;
 mod status;
 mod switch;
 mod verify;
+mod web;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

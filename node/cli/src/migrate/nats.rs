@@ -15,11 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::join_all;
 use model::controller::topology::{DEFAULT_VHOST, topic_name};
+use model::stream::{RetentionPolicy, StreamLimits};
 use node_core::config::Secret;
-use serde_json::{Value, json};
+use node_core::message::BATCH_BYTES_MAX;
+use node_core::message::nats::{Copied, copied};
+use node_core::mirrors::PlacedBatch;
+use parking_lot::Mutex;
+use serde_json::json;
+use wire::kafka::batch::Batch;
 
 use super::args::is_selected;
 use super::source::{Bounds, Chunk, Fault, Log, Moved, Outcomes, Partition, Position, Positions, Side, Source};
@@ -41,13 +47,18 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     }
     let flotilla = Client::new(context.target_addresses().await?, login);
     let source = Client::new(context.source.addresses.clone(), context.source.credentials.clone());
-    Box::pin(super::drive(&Nats { context, source, flotilla }, context, verb)).await
+    let nats = Nats { context, source, flotilla, rules: Mutex::default(), in_use: Mutex::default() };
+    Box::pin(super::drive(&nats, context, verb)).await
 }
 
 struct Nats<'a> {
     context: &'a Context,
     source: Client,
     flotilla: Client,
+    /// The rules of each stream, as its side last described them.
+    rules: Mutex<BTreeMap<(Side, String), StreamLimits>>,
+    /// The consumers that had clients when the positions were last read.
+    in_use: Mutex<BTreeSet<String>>,
 }
 
 impl Nats<'_> {
@@ -62,6 +73,14 @@ impl Nats<'_> {
         Reader { client: self.client(side), side, stream }
     }
 
+    fn note_rules(&self, side: Side, stream: &Stream) {
+        self.rules.lock().insert((side, stream.name().to_owned()), stream.rules());
+    }
+
+    fn rules_of(&self, side: Side, stream: &str) -> StreamLimits {
+        self.rules.lock().get(&(side, stream.to_owned())).copied().unwrap_or_default()
+    }
+
     /// Gives the mirror the configuration of the original. An unchanged configuration causes no write.
     async fn update(&self, original: &Stream, mirror: &Stream, is_sealed: bool) -> Result<()> {
         let mut config = original.portable_config();
@@ -70,7 +89,9 @@ impl Nats<'_> {
         if let Some(limit) = original.limit("max_bytes") {
             config["max_bytes"] = limit.max(mirror.state.bytes).into();
         }
-        self.flotilla.call::<Value>(&format!("STREAM.UPDATE.{}", original.name()), &config).await.map(drop)
+        let updated: Stream = self.flotilla.call(&format!("STREAM.UPDATE.{}", original.name()), &config).await?;
+        self.note_rules(Side::Flotilla, &updated);
+        Ok(())
     }
 }
 
@@ -85,6 +106,7 @@ impl Source for Nats<'_> {
 
     async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
         let streams = self.client(side).streams().await?;
+        streams.iter().for_each(|stream| self.note_rules(side, stream));
         let logs = streams.iter().filter(|stream| is_selected(only, stream.name())).map(|stream| Log {
             name: stream.name().to_owned(),
             identity: stream.created.clone(),
@@ -110,6 +132,7 @@ impl Source for Nats<'_> {
 
     async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
         let streams = join_all(partitions.iter().map(|partition| self.client(side).stream(&partition.log))).await;
+        streams.iter().flatten().for_each(|stream| self.note_rules(side, stream));
         let bounds = |Stream { state, .. }| Bounds { start: state.start(), stable_end: state.end, end: state.end };
         let outcomes = streams.into_iter().map(|stream| stream.map(bounds).map_err(Fault::Retry));
         partitions.iter().cloned().zip(outcomes).collect()
@@ -129,6 +152,22 @@ impl Source for Nats<'_> {
         outcomes
     }
 
+    fn place(&self, log: &str, batch: &Batch) -> Result<PlacedBatch, Fault> {
+        let rules = self.rules_of(Side::Source, log);
+        // With an outdated limit, the new message would replace one that the source keeps.
+        if self.rules_of(Side::Flotilla, log).per_key.unwrap_or(u64::MAX) < rules.per_key.unwrap_or(u64::MAX) {
+            return Err(anyhow!("the new max_msgs_per_subject is not copied yet").into());
+        }
+        let record = batch.records(BATCH_BYTES_MAX).ok().and_then(|mut records| records.next()?.ok());
+        let Copied { message_id, replaces, ttl, .. } = copied(&record.context("a batch has no record")?, &rules);
+        Ok(PlacedBatch { bytes: batch.bytes().clone(), message_id: message_id.map(Vec::from), replaces, ttl })
+    }
+
+    fn trims_finished(&self, log: &str) -> bool {
+        let rules = self.rules_of(Side::Source, log);
+        rules.retention != RetentionPolicy::Limits || rules.is_indexed
+    }
+
     async fn deleted(&self, partition: &Partition, copied: Range<i64>) -> Result<Vec<Range<i64>>> {
         let name = &partition.log;
         let mirror = self.flotilla.stream(name).await?.state;
@@ -139,7 +178,7 @@ impl Source for Nats<'_> {
         }
         if state.num_deleted > LISTED_DELETIONS_MAX {
             // Reading the whole stream is worthwhile only if the mirror is known to have too many messages.
-            let range = if mirror.messages > state.messages { copied } else { 0..0 };
+            let range = if mirror.messages > state.messages { state.start()..copied.end } else { 0..0 };
             return self.reader(Side::Source, name).gaps(range).await;
         }
 
@@ -153,6 +192,7 @@ impl Source for Nats<'_> {
 
     async fn positions(&self, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>> {
         let mut groups = BTreeMap::new();
+        let mut in_use = BTreeSet::new();
         for log in logs {
             let consumers = self.client(side).consumers(log).await?;
             for consumer in consumers.iter().filter(|consumer| consumer.is_copied() || consumer.has_clients()) {
@@ -160,9 +200,14 @@ impl Source for Nats<'_> {
                 let detail = format!("{} {}", consumer.delivered.consumer_seq, consumer.num_ack_pending);
                 let position = Position { offset: consumer.position(), detail };
                 let partition = Partition { log: log.clone(), index: 0 };
-                groups.insert(format!("{log}/{}", consumer.name), Positions::from([(partition, position)]));
+                let group = format!("{log}/{}", consumer.name);
+                if consumer.has_clients() {
+                    in_use.insert(group.clone());
+                }
+                groups.insert(group, Positions::from([(partition, position)]));
             }
         }
+        *self.in_use.lock() = in_use;
         Ok(groups)
     }
 
@@ -170,10 +215,8 @@ impl Source for Nats<'_> {
         anyhow::bail!("the consumer {group} moves only with its stream")
     }
 
-    async fn has_members(&self, side: Side, group: &str) -> Result<bool> {
-        let (stream, name) = group.split_once('/').context("a consumer moves with its stream: omit --group")?;
-        let consumers = self.client(side).consumers(stream).await?;
-        Ok(consumers.iter().any(|consumer| consumer.name == name && consumer.has_clients()))
+    async fn has_members(&self, _side: Side, group: &str) -> Result<bool> {
+        Ok(self.in_use.lock().contains(group))
     }
 
     async fn before_cutover(&self, log: &Log) -> Result<()> {

@@ -1,6 +1,7 @@
 //! The JetStream API, as far as a migration needs it. Invariant: a list is complete, or the request fails.
 
 use anyhow::{Context, Result, ensure};
+use model::stream::{RetentionPolicy, StreamLimits};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -85,6 +86,21 @@ impl Stream {
     /// Whether a message can replace earlier ones of its subject, as in a bucket.
     pub fn is_indexed(&self) -> bool {
         self.limit("max_msgs_per_subject").is_some() || self.config["allow_rollup_hdrs"] == true
+    }
+
+    /// The rules that affect how a message is copied.
+    pub fn rules(&self) -> StreamLimits {
+        StreamLimits {
+            per_key: self.limit("max_msgs_per_subject"),
+            retention: match self.config["retention"].as_str() {
+                Some("workqueue") => RetentionPolicy::WorkQueue,
+                Some("interest") => RetentionPolicy::Interest,
+                _ => RetentionPolicy::Limits,
+            },
+            is_indexed: self.is_indexed(),
+            allows_ttl: self.config["allow_msg_ttl"] == true,
+            ..StreamLimits::default()
+        }
     }
 
     /// The configuration with which Flotilla creates the stream.

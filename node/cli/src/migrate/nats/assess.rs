@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use model::limits::{STREAM_BYTES_MAX, STREAM_BYTES_SPARE};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::api::{Consumer, DROPPED_FIELDS, Refusal, Stream};
 use super::client::Client;
 use crate::client::Credentials;
-use crate::migrate::Context;
 use crate::migrate::args::{Run, is_selected};
 use crate::migrate::assess::{Report, TemporaryNode};
+use crate::migrate::endpoint::with_port;
+use crate::migrate::{Context, web};
 
+const MONITORING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest time over which the rate of publishes is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The memory of a stream that new keys can fill, and roughly what a message needs for its key and for its TTL.
@@ -192,6 +194,19 @@ fn note_trial(report: &mut Report, kind: &str, name: &str, outcome: Result<()>) 
     false
 }
 
-async fn monitoring(_context: &Context, _run: &Run) -> Result<Value> {
-    anyhow::bail!("its URL was not given")
+/// Gets `/varz`, which needs no login.
+async fn monitoring(context: &Context, run: &Run) -> Result<Value> {
+    let url = run.source_http.as_deref().context("its URL was not given")?;
+    ensure!(!url.contains(['@', '?', '#']), "its URL must not contain credentials or options");
+    let (tls, rest) = match url.strip_prefix("https://") {
+        Some(rest) => (Some(context.source.credentials.tls.clone().context("https:// needs --source-ca")?), rest),
+        None => (None, url.trim_start_matches("http://")),
+    };
+    let (host, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let address = with_port(host, if tls.is_some() { 443 } else { 80 })?;
+
+    let request = hyper::Request::get(format!("{}/varz", prefix.trim_end_matches('/')));
+    let credentials = Credentials { tls, ..Credentials::default() };
+    let varz = timeout(MONITORING_TIMEOUT, web::json(&address, &credentials, request)).await??;
+    varz.filter(|varz| varz["leafnodes"].is_number()).context("the port does not serve /varz")
 }

@@ -42,6 +42,9 @@ impl Client {
 
     /// What the server says about itself in its line INFO.
     pub async fn server_info(&self) -> Result<Value> {
+        if let Some((_, connection)) = self.idle.lock().last() {
+            return Ok(connection.info.clone());
+        }
         Ok(self.connect().await?.info)
     }
 

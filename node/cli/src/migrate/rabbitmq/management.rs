@@ -3,20 +3,18 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt, Limited};
 use hyper::Request;
-use hyper::header::{AUTHORIZATION, CONNECTION, HOST};
-use hyper_util::rt::TokioIo;
+use hyper::header::AUTHORIZATION;
 use serde_json::Value;
 
 use crate::client::Credentials;
 use crate::migrate::endpoint::Endpoint;
+use crate::migrate::web;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 pub struct Management {
     /// Holds no credentials, and does not end in `/api`.
@@ -71,23 +69,7 @@ impl Management {
             None => "guest:guest".to_owned(),
         };
         let request = Request::get(format!("{}/api/{path}", self.prefix))
-            .header(HOST, &self.address)
-            .header(CONNECTION, "close")
-            .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)))
-            .body(String::new())?;
-        let stream = self.credentials.dial(&self.address).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // The task ends when the response is read or dropped.
-        tokio::spawn(connection);
-
-        let response = sender.send_request(request).await?;
-        match response.status().as_u16() {
-            200 => {}
-            401 | 403 => return Ok(None),
-            status => bail!("HTTP status {status}"),
-        }
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| anyhow!("the response is incomplete: {error}"))?;
-        serde_json::from_slice(&body.to_bytes()).map(Some).context("the response is not JSON")
+            .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
+        web::json(&self.address, &self.credentials, request).await
     }
 }
