@@ -120,7 +120,7 @@ class Site:
     def script(self, vhost: str, *words: str) -> "Script":
         result = self.flotilla.attempt(*self.command(vhost, *words), env=self.env)
         assert result.returncode == 0, result.stderr
-        self.new.api("PUT", f"permissions/{quote(vhost, '')}/shovel", EVERYTHING)
+        self.new.api("PUT", f"permissions/{quote(vhost, '')}/shovel", EVERYTHING | {"configure": "^flotilla-migrate"})
         return Script(result.stdout, self.env)
 
 
@@ -340,6 +340,28 @@ def a_stream_is_copied_and_returns_from_a_chosen_offset(site: Site) -> None:
     script.run("stop")
 
 
+@scenario
+def an_open_cluster_needs_no_users_and_its_shovels_stop_while_it_is_down(site: Site) -> None:
+    site.declare("open", {"jobs": QUORUM})
+    site.old.publish("open", "jobs", "a")
+    flotilla = Flotilla()
+    assert "--user guest" in flotilla.cli(*site.command("open"), status=1, env=site.env)
+    result = flotilla.attempt(*site.command("open", "--user", "guest"), env=site.env | {"FLOTILLA_PASSWORD": "guest"})
+    assert result.returncode == 0, result.stderr
+    script = Script(result.stdout, site.env | {"SHOVEL_USER": "guest", "SHOVEL_PASSWORD": "guest"})
+    script.run("cutover", NO_USER_IDS="1")
+    until("the message has moved", lambda: "0 in RabbitMQ, 1 in Flotilla" in script.run("status"))
+
+    flotilla.control("kill")
+    site.old.publish("open", "jobs", "b")
+    assert "Flotilla is unreachable" in script.run("stop", status=1)
+    assert site.old.names("parameters/shovel/open") == []
+    flotilla.control("restart")
+    script.run("rollback")
+    assert bodies(site.old.peek("open", "jobs", 2)) == "ba"
+    script.run("stop")
+
+
 def kill_five_times(start: Callable[[], Process]) -> None:
     """Kills a command at different points. An attempt that ends by itself does not count."""
     delay = 0.1
@@ -356,6 +378,9 @@ def kill_five_times(start: Callable[[], Process]) -> None:
 @scenario
 def two_applications_move_under_load_and_one_returns(site: Site) -> None:
     orders, mail = applications = [Application(site, name) for name in ("orders", "mail")]
+    dry_run = site.command("/", "--dry-run", "-o", "json", "--only", "orders.work")
+    until("the dry run sees the load",
+          lambda: json.loads(attempt(*dry_run, env=site.env).stdout)["usage"]["bytes_per_second"])
     for application in applications:
         application.await_progress()
         only = ["--only", f"{application.name}.*"]

@@ -109,7 +109,11 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let rate = rate.map(|rate| rate.0);
     let context = Context { source, admin: admin.admin, vhost, format: output.output, rate, target };
     match (&verb, context.source.protocol) {
-        (Verb::Run(run), _) if run.dry_run => Box::pin(dry_run(&context, run)).await,
+        (Verb::Run(run), _) if run.dry_run => tokio::select! {
+            code = Box::pin(dry_run(&context, run)) => code,
+            // Dropping the dry run deletes the data of its temporary node.
+            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("the dry run was interrupted")),
+        },
         (_, Protocol::Kafka) => Box::pin(kafka::run(&context, &verb)).await,
         (_, Protocol::Nats) => Box::pin(nats::run(&context, &verb)).await,
         (_, Protocol::Redis) => Box::pin(redis::run(&context, &verb)).await,

@@ -44,12 +44,13 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
         report.unknown("clients", "other users", reason, "Give the source user the tag monitoring.");
     }
     let vhost = context.source.path.as_str();
-    let connections = connections.iter().flat_map(rows).filter(|it| vhost.is_empty() || it["vhost"] == vhost);
-    judge_clients(&mut report, connections, &inventory.overview);
+    let connections = connections.as_ref().map(rows).unwrap_or_default();
+    let selected = connections.iter().filter(|it| vhost.is_empty() || it["vhost"] == vhost);
+    judge_clients(&mut report, selected, &inventory.overview);
     let reason = "The API does not show rabbitmq.conf. Flotilla has no default consumer timeout, LDAP or plugins.";
     report.unknown("settings", "rabbitmq.conf", reason, "Review the file. Set consumer-timeout in a policy.");
 
-    report.usage = usage(&inventory.queues);
+    report.usage = usage(&inventory.queues, average_message_bytes(connections, &inventory.overview));
     if !sees_all || inventory.unreadable.len() > 1 {
         report.usage = Usage { bytes: None, messages: None, bytes_per_second: None, ..report.usage };
     }
@@ -161,15 +162,25 @@ fn judge_clients<'a>(report: &mut Report, connections: impl Iterator<Item = &'a 
     }
 }
 
-/// RabbitMQ reports rates in messages, so the rate in bytes is known only while the busy queues have a backlog.
-fn usage(queues: &[Value]) -> Usage {
+/// The bytes that RabbitMQ receives for each published message.
+fn average_message_bytes(connections: &[Value], overview: &Value) -> Option<u64> {
+    let received: f64 = connections.iter().filter_map(|it| it["recv_oct_details"]["rate"].as_f64()).sum();
+    Some((received / publish_rate(overview)?) as u64).filter(|bytes| *bytes > 0)
+}
+
+/// Messages per second, or `None` while nothing is published.
+fn publish_rate(row: &Value) -> Option<f64> {
+    row["message_stats"]["publish_details"]["rate"].as_f64().filter(|rate| *rate > 0.0)
+}
+
+/// A queue's rate is in messages. Their size is that of its backlog, or else `average_bytes`.
+fn usage(queues: &[Value], average_bytes: Option<u64>) -> Usage {
     let total = |field: &str| queues.iter().map(|queue| queue[field].as_u64()).sum::<Option<u64>>();
     let byte_rate = |queue: &Value| {
         let messages = queue["messages"].as_u64()?;
-        match queue["message_stats"]["publish_details"]["rate"].as_f64().filter(|rate| *rate > 0.0) {
-            Some(rate) => Some((rate * queue["message_bytes"].as_u64()?.checked_div(messages)? as f64) as u64),
-            None => Some(0),
-        }
+        let Some(rate) = publish_rate(queue) else { return Some(0) };
+        let own_bytes = queue["message_bytes"].as_u64().and_then(|bytes| bytes.checked_div(messages));
+        Some((rate * own_bytes.or(average_bytes)? as f64) as u64)
     };
     Usage {
         logs: queues.len() as u64,

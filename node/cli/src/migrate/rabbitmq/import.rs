@@ -24,10 +24,14 @@ pub fn is_essential(left_out: &Value) -> bool {
 }
 
 pub async fn import(admin: &str, definitions: &Value) -> anyhow::Result<()> {
-    let existing = http::bulk(admin, ROUTE, None).await?.json();
-    let existing = existing.context("cannot read Flotilla's definitions, which needs --user or --token-file")?;
+    let existing = http::bulk(admin, ROUTE, None).await?;
+    ensure!(
+        existing.status != 401,
+        "the import needs a valid login to Flotilla: use --user or --token-file. A development cluster accepts \
+         --user guest with FLOTILLA_PASSWORD=guest"
+    );
     let mut definitions = definitions.clone();
-    drop_existing(&mut definitions, &existing);
+    drop_existing(&mut definitions, &existing.json()?);
 
     let planned = preview(admin, &definitions).await?;
     ensure!(

@@ -85,7 +85,9 @@ check() {
   if holds "$old" '.type == "quorum" and limit("delivery-limit")'; then
     echo "warning: $from drops or dead-letters a message of $queue if $to rejects it up to the delivery limit" >&2
   fi
-  if holds "$new" 'limit("expires") and (.consumers // 0) == 0'; then
+  # A shovel in the other direction is a consumer too.
+  if [ "$current" = nowhere ]; then shovels=0; else shovels=1; fi
+  if holds "$new" 'limit("expires") and (.consumers // 0) <= '$shovels; then
     fail "$queue would expire in $to with the moved messages: start its consumers there first"
   fi
 }
