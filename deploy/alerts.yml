@@ -153,6 +153,28 @@ groups:
         annotations:
           summary: "A virtual host or a topic prefix uses more than 80% of its disk quota. Find it with `flotilla quota ls`. Delete data, shorten retention, or raise the quota."
           runbook: docs/runbook.md#a-disk-quota-is-reached
+      - alert: MigrationNeedsAttention
+        expr: flotilla:findings{kind=~"migration_stopped|migration_unattended|migration_writes_refused"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A migration from another broker has stopped copying, or a read-only topic has rejected writes. Run `flotilla cluster health` for the reason."
+          runbook: docs/runbook.md#a-migration-is-in-progress
+      # The three cases: the lag is large, it has not fallen for 10 minutes, or it is unknown.
+      - alert: MigrationCopyBackLags
+        expr: |
+          max by (cluster_id, migration) (
+            (
+              flotilla_migration_copy_back_lag > 100000
+              or (min_over_time(flotilla_migration_copy_back_lag[10m]) > 0 and resets(flotilla_migration_copy_back_lag[10m]) == 0)
+              or (flotilla_migration_copy_back_topics > 0 unless flotilla_migration_copy_back_lag)
+            ) * on (job, instance) group_left (cluster_id) flotilla:node
+          )
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The copy back to a migration's source is far behind or stalled, or its lag is unknown. A sudden rollback would lack these records, and retention cannot delete them. Run `flotilla migrate status`."
+          runbook: docs/runbook.md#a-migration-is-in-progress
       - alert: LimitNear
         expr: flotilla:findings{kind="limit_near"} > 0
         for: 5m

@@ -275,6 +275,35 @@ tests:
         eval_time: 4m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a migration has no running command
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="migration_unattended"}', values: 0 0 1x9 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MigrationNeedsAttention", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="MigrationNeedsAttention", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: the lag of a copy back is large, stalled or unknown
+    interval: 1m
+    input_series:
+      - *a1
+      - { series: 'flotilla_migration_copy_back_lag{job="pods", instance="a1", migration="large"}', values: 900000-1000x6 }
+      - { series: 'flotilla_migration_copy_back_lag{job="pods", instance="a1", migration="stalled"}', values: 3x6 }
+      - { series: 'flotilla_migration_copy_back_topics{job="pods", instance="a1", migration="unknown"}', values: 1x6 }
+      - { series: 'flotilla_migration_copy_back_topics{job="pods", instance="a1", migration="busy"}', values: 1x6 }
+      - { series: 'flotilla_migration_copy_back_lag{job="pods", instance="a1", migration="busy"}', values: 50 20 70 30 60 10 40 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="MigrationCopyBackLags", alertstate="firing"}', eval_time: 4m, exp_samples: [] }
+      - expr: count by (migration) (ALERTS{alertname="MigrationCopyBackLags", alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{migration="large"}', value: 1 }
+          - { labels: '{migration="stalled"}', value: 1 }
+          - { labels: '{migration="unknown"}', value: 1 }
+
   - name: a share group finds its name taken
     interval: 1m
     input_series:

@@ -5,6 +5,8 @@ mod archive_tests;
 mod background;
 mod doors;
 mod membership;
+#[cfg(test)]
+mod migration_tests;
 mod parts;
 #[cfg(test)]
 mod quota_tests;

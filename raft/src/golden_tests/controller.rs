@@ -1,8 +1,12 @@
 //! Commands of the controller, as its log stores them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use model::balance::Move;
+use model::controller::migrations::{
+    MigratedTopic, Migration, MigrationChange, MigrationCommand, MigrationSource, NoteChange, RunReport, Side,
+};
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
 use model::controller::sections::ArchiveSettings;
 use model::controller::topology::{ExchangeSpec, StreamSwitch, TopologyChange};
@@ -138,6 +142,7 @@ fn commands() {
             SwitchStreams: Command::SwitchStreams(Named(StreamSwitch { enabled: true }));
             SetArchive: Command::SetArchive(Named(ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 }));
             SetQuotas: Command::SetQuotas(Named(quota_changes()));
+            Migrate: migration_command(MigrationChange::Start(migration_record().source));
         });
     });
 }
@@ -244,4 +249,37 @@ fn parts_of_configs() {
             Id: TopicRef::Id(TOPIC);
         });
     });
+}
+
+pub(super) fn migration_command(change: MigrationChange) -> Command {
+    let notes = vec![NoteChange::set("gaps", Some("3..7".to_owned())), NoteChange::swap("stop", None, None)];
+    Command::Migrate(Named(Box::new(MigrationCommand { name: "old".to_owned(), epoch: None, change, notes })))
+}
+
+pub(super) fn migration_record() -> Migration {
+    let identity = "first".to_owned();
+    let topic =
+        MigratedTopic { id: TOPIC, identity, side: Side::Source, epoch: 9, copies_back: false, was_writable: false };
+    let sides = [Side::Source, Side::Flotilla, Side::Returning, Side::Returned, Side::Released];
+    Migration {
+        name: "old".to_owned(),
+        source: MigrationSource {
+            url: "kafka://old:9092".to_owned(),
+            identity: "one".to_owned(),
+            only: vec!["o*".to_owned()],
+        },
+        cluster_id: "flotilla-test".to_owned(),
+        epoch: 8,
+        started_ms: 1_000,
+        topics: Arc::new([("orders".to_owned(), topic)].into()),
+        groups: Arc::new(sides.map(|side| (side.to_string(), side)).into()),
+        notes: Arc::new([("gaps".to_owned(), Arc::<str>::from("3..7"))].into()),
+        report: RunReport {
+            lag: Some(5),
+            lag_back: None,
+            remaining_seconds: Some(2),
+            problems: vec!["a gap".to_owned()],
+        },
+        reported_ms: 2_000,
+    }
 }

@@ -252,6 +252,13 @@ fn disk_quotas() {
 }
 
 #[test]
+fn migrations() {
+    let migrations = BTreeMap::from([("old".to_owned(), super::controller::migration_record().into())]);
+    let sections = Sections { migrations, ..Sections::default() };
+    check("6/migrations", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));
+}
+
+#[test]
 fn security() {
     let sections = Sections { security: super::security::section().into(), ..Sections::default() };
     check("4/security", |golden| golden.value("Snapshot", &at_level4(sections), encode, decode));

@@ -10,11 +10,12 @@ use model::named::Named;
 use storage::engine::sim::SimDisk;
 use tokio::time::{Instant, timeout};
 
+use super::migration_tests::{END, OFFSETS, mirror};
 use super::tests::{WAIT_TIMEOUT, start_with, use_until_it_serves};
 use super::*;
 use crate::access::{Caller, Permit};
-use crate::archive::{Archive, ArchiveKey, ArchiveStatus, ArchiverError, Generation, RoundState};
-use crate::backup::{Copied, CopiedGroup, Held, Piece, Sink};
+use crate::archive::{Archive, ArchiveKey, ArchiveStatus, ArchiverError, FetchOptions, Generation, RoundState};
+use crate::backup::{BackupFolder, Copied, CopiedGroup, Held, Piece, Sink};
 use crate::config::{ArchiveConfig, Storage};
 use crate::seams::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 
@@ -501,4 +502,27 @@ async fn a_conflicting_history_is_reported_and_stops_pruning_until_it_is_deleted
     sleep(2 * EVERY).await;
     assert!(scene.status().await.warnings.is_empty());
     assert!(archive.find(None).await.unwrap().points().all(|point| point.generation != foreign.generation));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_keeps_its_gaps_and_its_migration() {
+    let scene = Scene::lasting(Extras::default()).await;
+    let rooms = scene.node.rooms();
+    mirror(rooms, "orders").await;
+    assert_eq!(scene.now().await.error, None);
+    assert!(scene.newest_point_verifies().await);
+
+    let directory = tempfile::tempdir().unwrap();
+    let folder = BackupFolder(directory.path().join("backup"));
+    let archive = Archive::new(Arc::new(scene.world.objects.clone()), None);
+    let listing = archive.find(None).await.unwrap();
+    let point = listing.choose(None, false).unwrap();
+    Box::pin(archive.fetch(&listing, point, &folder.0, FetchOptions::default(), &|_| ())).await.unwrap();
+
+    let image = rooms.image();
+    assert_eq!(folder.controller().unwrap().1.settings.sections.migrations, image.settings.sections.migrations);
+    let mut log = folder.replay(image.topic("orders").unwrap().partitions[0].group).unwrap();
+    assert!(model::stream::mirror::is_read_only(log.machine().stream()));
+    let offsets: Vec<i64> = std::iter::from_fn(|| log.next_batch().unwrap()).map(|batch| batch.base_offset).collect();
+    assert_eq!(offsets, [OFFSETS[0], OFFSETS[1], END - 1], "the last batch marks the final gap");
 }

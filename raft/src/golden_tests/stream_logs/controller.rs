@@ -1,12 +1,13 @@
 //! The golden logs of the controller: features, configs, quotas, the archive, security, Redis strings and queues.
 
 use model::command::{Payload, Tag};
+use model::controller::migrations::{CheckedTopic, Migration, MigrationChange, Side};
 use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::security::{Acl, SecurityChange, UserChange};
 use model::controller::topology::{Arguments, NewQueue, Policy, PutStream, PutStrings, QueueSpec, TopologyChange};
 use model::controller::{
-    AlterConfigs, ArchiveSettings, Command, ConfigResource, DeleteTopics, FeatureUpdate, FirstLevel, Outcome,
-    Registration, Terms, TopicRef, TopologyCommand, TopologyError, UpdateFeatures,
+    AlterConfigs, ArchiveSettings, Command, ConfigResource, CreateTopics, DeleteTopics, FeatureUpdate, FirstLevel,
+    NewTopic, Outcome, Registration, Terms, TopicRef, TopologyCommand, TopologyError, UpdateFeatures,
 };
 use model::exchange::Args;
 use model::named::Named;
@@ -15,7 +16,7 @@ use model::{NodeId, Reply, StoreId, TopicId};
 use storage::codec;
 
 use super::replay::{self, Coverage, Log, Script};
-use crate::golden_tests::controller::{TOPIC, quota_changes, registration, texts};
+use crate::golden_tests::controller::{TOPIC, migration_command, migration_record, quota_changes, registration, texts};
 use crate::golden_tests::security::streams_acl;
 use crate::golden_tests::topology::{policy, put_strings, subject_stream};
 use crate::machine::Machine;
@@ -29,6 +30,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-controller-redeclared-queue", redeclared_queue),
     ("5/log-controller-policy-limit", policy_limit),
     ("6/log-controller-many-policies", many_policies),
+    ("6/log-controller-migration", migration),
 ];
 
 #[test]
@@ -225,4 +227,37 @@ fn policy_limit(log: &mut Log<'_>) {
     change(log, "/", set("p0", policy())).unwrap();
     change(log, "/", TopologyChange::DropPolicy { name: "p1".to_owned() }).unwrap();
     change(log, "/", set("extra", small())).unwrap();
+}
+
+/// A topic that was writable is deleted only after a rollback, and only if it has not changed since it was checked.
+fn migration(log: &mut Log<'_>) {
+    let migrate = |log: &mut Log<'_>, change| {
+        let body = codec::encode(&migration_command(change));
+        match log.apply(Payload::command(Tag::Controller, log.now_ms, body)) {
+            Reply::Controller(reply) if reply.outcome == Outcome::Each(vec![Ok(())]) => Some(reply.version),
+            _ => None,
+        }
+    };
+    let checked = |epoch| vec![CheckedTopic { name: "orders".to_owned(), epoch, partitions: 1 }];
+    let remove = |epoch| MigrationChange::Remove { topics: checked(epoch), ends: true };
+    let decide = |epoch, side| {
+        let groups = vec!["billing".to_owned()];
+        MigrationChange::Decide { topics: checked(epoch), groups, side, copies_back: true }
+    };
+    bootstrap(log, 6);
+    let topics = vec![NewTopic { partitions: 1, ..NewTopic::named("orders", TOPIC) }];
+    apply(log, Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false }));
+
+    let Migration { source, topics, report, .. } = migration_record();
+    migrate(log, MigrationChange::Start(source)).unwrap();
+    let mut epoch = migrate(log, MigrationChange::Add((*topics).clone())).unwrap();
+    migrate(log, MigrationChange::Progress(Some(report))).unwrap();
+    for side in [Side::Flotilla, Side::Returning] {
+        epoch = migrate(log, decide(epoch, side)).unwrap();
+        assert_eq!(migrate(log, remove(epoch)), None);
+        assert_eq!(migrate(log, decide(epoch, Side::Source)), None);
+    }
+    let returned = migrate(log, decide(epoch, Side::Returned)).unwrap();
+    assert_eq!(migrate(log, remove(epoch)), None);
+    migrate(log, remove(returned)).unwrap();
 }
