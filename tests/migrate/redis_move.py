@@ -284,6 +284,7 @@ def newer_data_is_never_overwritten(flotilla: Flotilla) -> None:
         client.set("lease", name)
     sides.migrate("verify", "Redis has the entry", status=1)
     until("health names the stream", lambda: "stream forgotten" in flotilla.attempt("cluster", "health").stdout)
+    sides.migrate("finish", "--force", status=1)
     for verb in ("cutover", "rollback"):
         sides.migrate(f"{verb} --stream forgotten", "--late", status=1)
     for _ in range(2):
@@ -313,6 +314,11 @@ def a_reading_user_suffices_and_a_changed_byte_fails_verify(flotilla: Flotilla) 
     sides.migrate("cutover --stream audit --no-rollback", user="reader")
     sides.migrate("verify", "equal entries 1", user="reader")
     sides.migrate("abort", "audit", status=1)
+
+    other_database = sides.old.pipeline().select(2).xadd("second", {"v": "c"}).select(0)
+    other_database.execute()
+    flotilla.cli("migrate", "cutover", "--stream", "second", "--source", f"{sides.url}/2", env=login("mover"))
+    assert values(sides.new, "second") == ["c"] and sides.active() == {"audit": "flotilla"}
 
     sides.old.delete("audit")
     sides.old.xadd("audit", {"v": "b"}, "1-1")

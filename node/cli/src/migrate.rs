@@ -178,6 +178,8 @@ async fn start(context: &Context, identity: String, only: &[String]) -> anyhow::
     let is_same = |known: &MigrationSource| known.url == url || (!identity.is_empty() && known.identity == identity);
     let known = ledger::list(&context.admin).await?.migrations.into_iter().find(|record| is_same(&record.source));
     let name = format!("{}:{}", context.source.protocol.scheme(), context.source.addresses[0].replace(['[', ']'], ""));
+    // Each database of a Redis server is a source of its own.
+    let name = if context.source.path.is_empty() { name } else { format!("{name}:{}", context.source.path) };
     let known = known.unwrap_or_else(|| Migration { name, ..Migration::default() });
 
     // A restart without --only must not begin to copy everything.

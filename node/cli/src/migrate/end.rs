@@ -12,6 +12,9 @@ use super::{claim, select_logs};
 use crate::output::{self, Format};
 
 pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format: Format) -> Result<ExitCode> {
+    if let Some((name, _)) = super::redis::sides(record)?.iter().find(|(_, side)| *side == Side::Flotilla) {
+        bail!("{name} is active in Flotilla: use `flotilla migrate rollback` first, or `flotilla migrate finish`");
+    }
     let logs = select_logs(record, patterns)?;
     let ledger = Ledger::new(admin, &record.name).await?;
     let delete = async {
@@ -40,6 +43,9 @@ pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format:
 }
 
 pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format) -> Result<ExitCode> {
+    if let Some(problem) = record.report.problems.first().filter(|_| !force && record.source.url.starts_with("redis")) {
+        bail!("{problem}. To finish nevertheless, use --force");
+    }
     let logs = Vec::from_iter(notes::logs(record).into_keys());
     for log in &logs {
         if !force && notes::stop(record, log).is_some_and(|stop| stop.cause == StopCause::Diverged) {

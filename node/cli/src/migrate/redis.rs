@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::migrations::Migration;
 
@@ -30,6 +30,7 @@ use self::switch::{Switch, opposite};
 use super::Context;
 use super::args::{Move, Run, Verb, is_selected};
 use super::assess::Report;
+use super::ledger::Ledger;
 use super::source::Side;
 use crate::{credentials, output};
 
@@ -75,7 +76,7 @@ async fn target(context: &Context) -> Result<Client> {
 async fn register(context: &Context, run: &Run) -> Result<()> {
     let keys = source(context).keys("*", "stream").await?;
     target(context).await?;
-    record::start(context, Some(&run.only)).await?;
+    record::start(context, &run.only).await?;
     let count = keys.iter().filter(|key| is_selected(&run.only, &String::from_utf8_lossy(key))).count();
     output::note(format!(
         "Found {}. Redis is copied at the cutover: stop an application, then run `flotilla migrate cutover`.",
@@ -87,7 +88,8 @@ async fn register(context: &Context, run: &Run) -> Result<()> {
 async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) -> Result<()> {
     ensure!(set.groups.is_empty(), "a Redis stream moves with all its groups: omit --group");
     ensure!(!set.topics.is_empty() || !set.strings.is_empty(), "name what moves with --stream or --strings");
-    let migration = retry(set.timeout, async || record::start(context, None).await).await?;
+    let ledger = record::start(context, &[]).await?;
+    let migration = ledger.record();
     let flotilla = retry(set.timeout, async || target(context).await).await?;
     let (origin, destination) = match to {
         Side::Flotilla => (source(context), flotilla),
@@ -98,14 +100,14 @@ async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) 
         Box::pin(Switch { origin, destination, to, set, migration: &migration }.run(checks_way_back)).await?;
 
     let problems = other_problems(&migration, &decision.results);
-    retry(set.timeout, async || record::save(context, &migration, &decision.notes, &problems).await).await?;
+    record::save(&ledger, decision.notes, problems).await?;
     print(context, &decision.results)?;
     output::note(format!("Start the application with the address of {active}."));
     Ok(())
 }
 
 async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
-    let migration = record::find(context).await?.context("this source has no migration")?;
+    let migration = super::choose(&context.admin, Some(&context.source.url)).await?;
     let mut streams = record::notes::<StreamNote>(&migration, STREAM)?;
     streams.retain(|key, _| is_selected(patterns, key));
     ensure!(!streams.is_empty(), "there is nothing to verify: a Redis stream is copied at its cutover");
@@ -129,7 +131,7 @@ async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
 
     let problems = [other_problems(&migration, &results), found.clone()].concat();
     if problems != migration.report.problems {
-        record::save(context, &migration, &[], &problems).await?;
+        record::save(&Ledger::new(&context.admin, &migration.name).await?, Vec::new(), problems).await?;
     }
     ensure!(found.is_empty(), "{} failed the verification", output::counted(found.len() as u64, "stream"));
     Ok(())

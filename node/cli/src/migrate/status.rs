@@ -83,7 +83,7 @@ fn describe(record: &Migration, now_ms: i64) -> anyhow::Result<MigrationStatus> 
             name,
         });
     }
-    for (name, side) in if record.source.url.starts_with("redis") { super::redis::sides(record)? } else { Vec::new() } {
+    for (name, side) in super::redis::sides(record)? {
         let state = if side == Side::Flotilla { "open" } else { "returned" };
         logs.push(LogStatus { name, side, state, copies_back: false, lag: None, stopped: None, gaps: Vec::new() });
     }

@@ -28,7 +28,7 @@ const TRANSIENT_ERRORS: [&str; 5] =
 /// A failure after which the whole step can be repeated.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Transient(pub String);
+struct Transient(String);
 
 /// Repeats a step after [`Transient`] failures, until `limit` has passed since the first of them.
 pub async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {

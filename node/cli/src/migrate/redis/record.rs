@@ -2,19 +2,16 @@
 //! has moved. Invariant: the notes of one command change together, and only if no newer command has started.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use anyhow::Result;
 use model::stream::Id;
-use node_core::migrations::{Migration, MigrationAction, MigrationList, MigrationRequest, MigrationSource};
-use node_core::migrations::{NoteChange, ProgressRequest, RunReport};
+use node_core::migrations::{Migration, NoteChange, RunReport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::client::Transient;
 use super::strings::Fingerprint;
-use crate::common::http::Response;
 use crate::migrate::Context;
+use crate::migrate::ledger::Ledger;
 use crate::migrate::source::Side;
 
 pub const STREAM: &str = "redis-stream/";
@@ -64,33 +61,12 @@ pub fn note(prefix: &str, name: &str, value: impl Serialize) -> Result<NoteChang
     Ok(NoteChange::set(format!("{prefix}{name}"), Some(serde_json::to_string(&value)?)))
 }
 
-pub async fn find(context: &Context) -> Result<Option<Migration>> {
-    let list: MigrationList = parse(crate::get(&context.admin, "/v1/migrations").await)?;
-    Ok(list.migrations.into_iter().find(|migration| migration.source.url == context.source.url))
-}
-
-/// Creates the migration, or fences the commands that still work on it.
-pub async fn start(context: &Context, only: Option<&[String]>) -> Result<Migration> {
-    let url = context.source.url.clone();
-    let name = format!("redis-{:08x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(&url) as u32);
-    let known = find(context).await?.unwrap_or(Migration { name, ..Migration::default() });
-    let source = MigrationSource { url, only: only.map_or(known.source.only, <[_]>::to_vec), identity: String::new() };
-    let request = serde_json::to_value(MigrationRequest::from(MigrationAction::Start(source)))?;
-    parse(crate::post(&context.admin, &format!("/v1/migrations/{}", known.name), &request).await)
+/// Creates the migration, or fences the commands that still work on it. An empty `only` keeps the recorded patterns.
+pub async fn start(context: &Context, only: &[String]) -> Result<Ledger> {
+    crate::migrate::start(context, String::new(), only).await
 }
 
 /// Health shows the `problems` until they are replaced.
-pub async fn save(context: &Context, migration: &Migration, notes: &[NoteChange], problems: &[String]) -> Result<()> {
-    let report = Some(RunReport { problems: problems.to_vec(), ..RunReport::default() });
-    let request = ProgressRequest { epoch: Some(migration.epoch), notes: notes.to_vec(), report };
-    let path = format!("/v1/migrations/{}/progress", migration.name);
-    parse::<serde_json::Value>(crate::post(&context.admin, &path, &serde_json::to_value(request)?).await).map(drop)
-}
-
-fn parse<T: DeserializeOwned>(response: Result<Response>) -> Result<T> {
-    let is_transient = response.as_ref().map_or(true, |response| response.status == 503);
-    match response.and_then(|response| response.json()) {
-        Err(error) if is_transient => Err(Transient(format!("{error:#}")).into()),
-        result => result,
-    }
+pub async fn save(ledger: &Ledger, notes: Vec<NoteChange>, problems: Vec<String>) -> Result<()> {
+    ledger.report(notes, Some(RunReport { problems, ..RunReport::default() })).await
 }
