@@ -52,7 +52,8 @@ def topics_groups_transactions_and_sizes_are_reported(kafka: Kafka) -> None:
         producer.produce(topic, bytes(1000), b"key")
     assert producer.flush(TIMEOUT_S) == 0
     offsets = ConsumerGroupTopicPartitions("billing", [TopicPartition("orders", 0, 0)])
-    wait(kafka.admin.alter_consumer_group_offsets([offsets]))
+    until("Kafka's new coordinator accepts the commit",
+          lambda: not kafka.admin.alter_consumer_group_offsets([offsets])["billing"].result().topic_partitions[0].error)
     dry_run = command(kafka, "reader")
     add_acl(kafka, "topic", "hidden", "literal", "User:reader", "*", "all", "deny")
 

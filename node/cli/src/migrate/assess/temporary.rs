@@ -14,14 +14,13 @@ use tokio::process::{Child, ChildStdin, Command};
 
 use crate::{credentials, dev, post};
 
-const LISTENERS: [&str; 6] = ["admin", "kafka", "redis", "nats", "amqp", "peer"];
+const LISTENERS: [&str; 5] = ["admin", "kafka", "nats", "amqp", "peer"];
 
 /// The addresses are `host:port`, and need neither TLS nor a login. Requests to `admin` carry the node's token.
 /// Dropping the value kills the node and deletes its data.
 pub struct TemporaryNode {
     pub admin: String,
     pub kafka: String,
-    pub redis: String,
     pub nats: String,
     _process: Child,
     _pipe: Option<ChildStdin>,
@@ -50,13 +49,13 @@ impl TemporaryNode {
         // Waiting for a process closes its standard input, which would stop the node.
         let pipe = process.stdin.take();
 
-        let [admin, kafka, redis, nats, ..] = addresses;
+        let [admin, kafka, nats, ..] = addresses;
         credentials::use_node_token(&admin, &data);
         tokio::select! {
             ready = Box::pin(dev::wait_for_node(&admin)) => ready?,
             _ = process.wait() => bail!("the temporary node did not start:\n{}", dev::log_tail(&log_path)),
         }
         post(&admin, "/v1/cluster/streams", &json!({ "enabled": true })).await?.json::<Value>()?;
-        Ok(Self { admin, kafka, redis, nats, _process: process, _pipe: pipe, _home: home })
+        Ok(Self { admin, kafka, nats, _process: process, _pipe: pipe, _home: home })
     }
 }

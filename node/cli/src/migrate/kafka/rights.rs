@@ -81,11 +81,17 @@ async fn judge(report: &mut Report, admin: &str, kind: EntryKind, entries: &[Ent
         if fields["limits"].get("request_percentage").is_some() {
             report.changes(&word, name(entry), "request_percentage has no effect in Flotilla.", "Set byte rates.");
         }
-        if let Some(user) =
-            fields["principal"].as_str().and_then(|name| name.strip_prefix("User:")).filter(|name| *name != "*")
-        {
-            let remedy = "Create the user with `flotilla user add`. --password-stdin keeps its password.";
-            report.changes("user", user, "Kafka does not reveal passwords, so users are not copied.", remedy);
+        let Some(principal) = fields["principal"].as_str() else { continue };
+        match principal.strip_prefix("User:") {
+            Some("*") => {}
+            Some(user) => {
+                let remedy = "Create the user with `flotilla user add`. --password-stdin keeps its password.";
+                report.changes("user", user, "Kafka does not reveal passwords, so users are not copied.", remedy);
+            }
+            None => {
+                let reason = "Flotilla has only principals of the type User, so this ACL would apply to nobody.";
+                report.blocks(&word, name(entry), reason, "Replace it with an ACL for each user.");
+            }
         }
     }
     Ok(())
