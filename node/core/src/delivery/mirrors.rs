@@ -15,20 +15,23 @@ use model::mirror::{MirrorChange, Placement};
 use model::named::{Named, Report};
 use model::partition::PartitionMachine;
 use model::stream::{self, Command, StreamLimits, StreamRefusal};
-use model::{GroupId, Reply};
+use model::{GroupId, NodeId, Reply};
 use storage::compression::Compressor;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use self::entries::Packer;
 use crate::base::compression::codec_of;
 use crate::base::forwarding::{LEADER_REPLACED, unless_replaced};
 use crate::base::{Base, PartitionRef};
+use crate::peer::link::Failure;
 use crate::router::LocalPartition;
 pub use crate::rpc::mirrors::{MirrorError, MirrorStatus, MirrorStep, PlacedBatch, STEP_BYTES_MAX};
 use crate::rpc::queues::{Request, Response};
 
 /// How long the leader works on a step. The sender waits twice as long.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const LINK_TIMEOUT: Duration = Duration::from_millis(500);
+const LINK_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 type Result<T> = std::result::Result<T, MirrorError>;
 
@@ -45,14 +48,25 @@ pub async fn send(base: &Base, partition: PartitionRef, step: MirrorStep) -> Res
         return serve(base, group, step).await;
     }
 
-    let sent = base.peers.queue(leader, group, Request::Mirror.encode(), vec![step.encode()]);
+    let sent = Box::pin(forward(base, leader, group, step.encode()));
     let response = timeout(2 * STEP_TIMEOUT, unless_replaced(&base.router, group, leader, sent)).await;
     let response = response.map_err(|_| unavailable(format!("node {leader} did not respond")))?;
     let response = response.ok_or_else(|| unavailable(LEADER_REPLACED))?;
-    let (head, _) = response.map_err(|_| unavailable(format!("the connection to node {leader} failed")))?;
+    let head = response.map_err(|_| unavailable(format!("the connection to node {leader} failed")))?;
     match Response::decode(&head) {
         Ok(Response::Mirror(outcome)) => outcome.0,
         _ => Err(unavailable(format!("node {leader} sent an unexpected response"))),
+    }
+}
+
+/// The first request to a node opens the link and is not sent, so this waits briefly for the link.
+async fn forward(base: &Base, leader: NodeId, group: GroupId, step: Bytes) -> std::result::Result<Bytes, Failure> {
+    let deadline = Instant::now() + LINK_TIMEOUT;
+    loop {
+        match base.peers.queue(leader, group, Request::Mirror.encode(), vec![step.clone()]).await {
+            Err(Failure::Unreachable(_)) if Instant::now() < deadline => sleep(LINK_RETRY_DELAY).await,
+            response => return response.map(|(head, _)| head),
+        }
     }
 }
 
