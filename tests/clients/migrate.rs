@@ -39,6 +39,12 @@ fn applications_roll_back_to_kafka() {
 }
 
 #[test]
+#[ignore = "test-long: needs java and openssl"]
+fn records_and_positions_are_copied_back_to_kafka() {
+    passes("kafka_copy_back");
+}
+
+#[test]
 #[ignore = "test-long: needs redis-server-8.8 and openssl"]
 fn applications_migrate_from_redis() {
     passes("redis_move");

@@ -148,7 +148,7 @@ impl<S: Source> Follower<'_, S> {
         }
     }
 
-    /// Completes an interrupted decision, and keeps the settings of the mirrors current.
+    /// Completes an interrupted decision, and keeps the settings of the passive side current.
     async fn maintain(&self, plan: &Plan) -> Result<()> {
         while let Err(error) = self.ledger.act(MigrationAction::Align, Vec::new()).await {
             self.board.wait_for(error);
@@ -161,6 +161,13 @@ impl<S: Source> Follower<'_, S> {
                 }
             }
             sleep(SETTINGS_INTERVAL).await;
+
+            // After the pause, a log whose clients have returned to the source is known to have stopped.
+            for planned in plan.logs.values().filter(|planned| planned.is_copied_from(Side::Flotilla)) {
+                if let Err(error) = Box::pin(self.source.define(Side::Source, &planned.log)).await {
+                    self.board.wait_for(error.context("settings are not copied back"));
+                }
+            }
         }
     }
 

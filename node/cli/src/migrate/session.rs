@@ -110,7 +110,11 @@ impl<S: Source> Session<'_, S> {
     pub fn moved(&self, partition: &Partition, status: Option<&MirrorStatus>) -> Result<Moved> {
         let opened_at = status.and_then(|status| status.mirror?.opened_at);
         let opened_at = opened_at.with_context(|| format!("{partition} is unavailable or not yet open in Flotilla"))?;
-        let cutover_end = self.ledger.note(&notes::late_key(partition)).unwrap_or(opened_at);
+        // A partition that began in Flotilla may have deleted records before it joined. The source's still starts at 0.
+        let was_mirror = (partition.index as usize) < self.plan.logs[&partition.log].entry.starts.len()
+            || status.and_then(|status| status.mirror).is_some_and(|mirror| mirror.verified > 0);
+        let cutover_end =
+            self.ledger.note(&notes::late_key(partition)).unwrap_or(if was_mirror { opened_at } else { 0 });
         Ok(Moved { partition: partition.clone(), cutover_end })
     }
 

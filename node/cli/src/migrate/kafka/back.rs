@@ -143,8 +143,12 @@ async fn late_turn(transfer: &mut Transfer<'_>) -> Result<i64, Fault> {
         let Checkpoint { pairs, late, keeps_source, .. } = &mut transfer.checkpoint;
         *keeps_source = false;
         late.copied = late.copied.max(pairs.last().source);
-        // Only a writer can have left records that must be read back.
-        late.checked = if late.writer.is_some() { late.checked.max(pairs.last().flotilla) } else { destination.end };
+        // Only an interrupted command can have left records to read back, and the copy back has not passed those.
+        if late.writer.is_none() {
+            late.checked = destination.end;
+        } else if pairs.last().flotilla > pairs.cutover_end {
+            late.checked = late.checked.max(pairs.last().flotilla);
+        }
     }
     transfer.turn(origin, destination).await?;
     Ok(origin.end)

@@ -102,7 +102,8 @@ pub async fn define(sides: &Sides, to: Side, log: &Log) -> Result<()> {
     Error::check(existing.error_code)?;
     if i32::try_from(existing.partitions.len())? < log.partitions {
         let grown = client.grow_topic(name, log.partitions).await;
-        grown.with_context(|| format!("cannot add partitions to topic {name}"))?;
+        // Partitions can appear on the passive side, whose configs must not replace those of the active side.
+        return grown.with_context(|| format!("cannot add partitions to topic {name}"));
     }
 
     let current = client.topic_configs(name).await?;
