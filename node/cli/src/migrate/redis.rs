@@ -26,7 +26,7 @@ use self::client::{Client, Command, retry};
 use self::record::{STREAM, STRINGS, StreamNote, StringsNote};
 use self::replies::ValueExt;
 use self::streams::{BothWritten, StreamCopy};
-use self::switch::{Switch, opposite};
+use self::switch::Switch;
 use super::Context;
 use super::args::{Move, Run, Verb, is_selected};
 use super::assess::Report;
@@ -139,7 +139,7 @@ async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
 
 /// The origin is the active side, whose clients may have added and deleted entries since the copy.
 async fn verify_stream(copy: &mut StreamCopy<'_>, note: StreamNote) -> Result<String> {
-    let copied = note.copied(opposite(note.side));
+    let copied = note.copied(note.side.other());
     let last = read::describe(copy.destination, copy.key).await?.unwrap_or_default().last;
     let difference = copy.compare().await?;
     // Entries that were appended late have other ids.

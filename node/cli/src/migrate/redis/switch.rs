@@ -40,10 +40,6 @@ pub struct Decision {
     pub results: BTreeMap<String, String>,
 }
 
-pub fn opposite(side: Side) -> Side {
-    if side == Side::Source { Side::Flotilla } else { Side::Source }
-}
-
 impl Switch<'_> {
     pub async fn run(mut self, checks_way_back: bool) -> Result<Decision> {
         let Move { timeout, strings: patterns, .. } = self.set;
@@ -83,7 +79,7 @@ impl Switch<'_> {
             let name = String::from_utf8_lossy(&key).into_owned();
             if is_selected(patterns, &name) && is_selected(&self.migration.source.only, &name) {
                 ensure!(key == name, "the key {name} is not UTF-8: rename the stream");
-                streams.entry(name).or_insert(StreamNote::equal(opposite(self.to), Id::ZERO));
+                streams.entry(name).or_insert(StreamNote::equal(self.to.other(), Id::ZERO));
             }
         }
         for pattern in patterns.chunks(1) {
@@ -151,7 +147,7 @@ impl Switch<'_> {
     async fn move_stream(&mut self, key: &str, stream: Option<&StreamInfo>, note: &mut StreamNote) -> Result<String> {
         let side = self.origin.name;
         let Some(stream) = stream else { return Ok(format!("not copied, because it no longer exists in {side}")) };
-        let from = opposite(self.to);
+        let from = self.to.other();
         let keep = self.keep(self.set.keep_positions);
         let mut copy = StreamCopy { origin: &mut self.origin, destination: &mut self.destination, key };
 
