@@ -78,6 +78,7 @@ def what_the_user_may_not_read_is_unknown(kafka: Kafka) -> None:
     report = assess(*dry_run)
     assert {"topic orders", "acl all", "quota all", "cluster sizes"} <= named(report, "unknown"), report
     assert not named(report, "fits") and report["estimate"]["disk_bytes_per_node"] is None, report
+    assert "flotilla acl" not in json.dumps(report)
 
     file = new_path("acls.toml")
     assert "Describe on the cluster" in cli(*dry_run, "--acl-file", file, status=1) and not file.exists()

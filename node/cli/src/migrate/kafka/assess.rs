@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use wire::kafka::messages::{DescribeLogDirsRequest, DescribeTransactionsRequest, ListTransactionsRequest};
 
 use super::configs::{is_internal, translate};
-use super::rights;
+use super::rights::{self, cause};
 use crate::client::{Client, ConfigEntry, Error, GroupType, TopicPartition};
 use crate::migrate::Context;
 use crate::migrate::args::{Run, is_selected};
@@ -56,15 +56,15 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     }
 
     if let Err(error) = Box::pin(survey.groups()).await {
-        survey.report.unknown("group", "all", format!("They cannot be listed: {error}"), DESCRIBE_CLUSTER);
+        survey.report.unknown("group", "all", format!("They cannot be listed: {}", cause(&error)), DESCRIBE_CLUSTER);
     }
     if let Err(error) = Box::pin(survey.transactions()).await {
         let remedy = "Move each transactional application together with its groups and output topics.";
-        survey.report.unknown("transactional id", "all", format!("They cannot be listed: {error}"), remedy);
+        survey.report.unknown("transactional id", "all", format!("They cannot be listed: {}", cause(&error)), remedy);
     }
     Box::pin(rights::assess(&mut survey.report, &survey.source, &node.admin, run.acl_file.as_deref())).await?;
     if let Err(error) = Box::pin(survey.measure(&partitions, first_sizes, sampled)).await {
-        let reason = format!("The sizes cannot be read, and topics or groups may be hidden: {error}");
+        let reason = format!("The sizes cannot be read, and topics or groups may be hidden: {}", cause(&error));
         survey.report.unknown("cluster", "sizes", reason, DESCRIBE_CLUSTER);
     }
     survey.report.unknown(
@@ -87,7 +87,7 @@ impl Survey<'_> {
             Ok(entries) => entries,
             Err(error) => {
                 let remedy = "Allow the source user DescribeConfigs on the topic. The copy needs that too.";
-                self.report.unknown("topic", name, format!("Its configs cannot be read: {error}"), remedy);
+                self.report.unknown("topic", name, format!("Its configs cannot be read: {}", cause(&error)), remedy);
                 self.may_be_tiered = true;
                 return Ok(());
             }
@@ -124,7 +124,12 @@ impl Survey<'_> {
                 Ok(_) => {}
                 Err(error) => {
                     let remedy = "Allow the source user Describe on the group. The copy needs that too.";
-                    self.report.unknown("group", &name, format!("Its offsets cannot be read: {error}"), remedy);
+                    self.report.unknown(
+                        "group",
+                        &name,
+                        format!("Its offsets cannot be read: {}", cause(&error)),
+                        remedy,
+                    );
                 }
             }
         }
@@ -141,7 +146,7 @@ impl Survey<'_> {
             }
             Err(error) => {
                 let remedy = "Allow the source user DescribeConfigs on the group. Before Kafka 4, groups have none.";
-                self.report.unknown("group configs", group, format!("They cannot be read: {error}"), remedy);
+                self.report.unknown("group configs", group, format!("They cannot be read: {}", cause(&error)), remedy);
             }
         }
     }

@@ -41,9 +41,10 @@ pub async fn assess(report: &mut Report, source: &Client, admin: &str, file: Opt
                 manifest.insert(kind, entries);
             }
             Err(error) => {
+                let error = error.downcast_ref().map_or_else(|| error.to_string(), cause);
                 let remedy = format!("Allow the source user {operation} on the cluster.");
-                ensure!(file.is_none(), "cannot read the {kind}s for --acl-file: {error:#}. {remedy}");
-                report.unknown(&kind.to_string(), "all", format!("They cannot be read: {error:#}"), remedy);
+                ensure!(file.is_none(), "cannot read the {kind}s for --acl-file: {error}. {remedy}");
+                report.unknown(&kind.to_string(), "all", format!("They cannot be read: {error}"), remedy);
             }
         }
     }
@@ -59,6 +60,14 @@ pub async fn assess(report: &mut Report, source: &Client, admin: &str, file: Opt
         output::note(format!("wrote the ACLs and quotas to {}", path.display()));
     }
     Ok(())
+}
+
+/// An error of Kafka, without the client's advice, which is about Flotilla.
+pub fn cause(error: &Error) -> String {
+    match error {
+        Error::Code { code, .. } => code.to_string(),
+        other => other.to_string(),
+    }
 }
 
 async fn judge(report: &mut Report, admin: &str, kind: EntryKind, entries: &[EntryFields]) -> anyhow::Result<()> {
