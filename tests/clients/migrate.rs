@@ -34,6 +34,12 @@ fn a_migration_from_kafka_loses_nothing_after_a_fault() {
 
 #[test]
 #[ignore = "test-long: needs java and openssl"]
+fn a_migration_handles_many_partitions_and_a_lost_node() {
+    passes("kafka_scale");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
 fn applications_roll_back_to_kafka() {
     passes("kafka_rollback");
 }

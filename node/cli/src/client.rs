@@ -64,6 +64,8 @@ struct View {
     brokers: BTreeMap<i32, String>,
     controller: Option<i32>,
     leaders: BTreeMap<(String, i32), i32>,
+leader_epochs: BTreeMap<(String, i32), i32>,
+interruptions: u64,
 }
 
 /// A growing delay between retries, with a deadline.
@@ -113,7 +115,10 @@ impl Client {
         self.0.credentials.user.is_some() || self.0.credentials.tls.is_some()
     }
 
-    /// A new connection of its own, logged in.
+    /// The number of reconnections and leader changes so far.
+pub fn interruptions(&self) -> u64 { self.0.view.lock().interruptions }
+
+/// A new connection of its own, logged in.
     pub async fn open(&self, address: &str) -> Result<Opened, Error> {
         let opening = Box::pin(async {
             let mut opened = Opened::new(address, &self.0.credentials).await?;
@@ -136,7 +141,7 @@ impl Client {
             return Ok(connection.clone());
         }
         let connection = Arc::new(Connection::new(self.open(address).await?));
-        *link = Some(connection.clone());
+        if link.replace(connection.clone()).is_some() { self.0.view.lock().interruptions += 1; }
         Ok(connection)
     }
 
@@ -223,7 +228,9 @@ impl Client {
             for partition in &topic.partitions {
                 let key = (name.to_string(), partition.partition_index);
                 if partition.leader_id >= 0 && partition.error_code == 0 {
-                    view.leaders.insert(key, partition.leader_id);
+                    let earlier = view.leader_epochs.insert(key.clone(), partition.leader_epoch);
+view.interruptions += u64::from(earlier.is_some_and(|epoch| epoch != partition.leader_epoch));
+view.leaders.insert(key, partition.leader_id);
                 } else {
                     view.leaders.remove(&key);
                 }

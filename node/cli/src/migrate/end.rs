@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use node_core::migrations::{Migration, MigrationAction};
 use serde_json::json;
 
-use super::ledger::Ledger;
+use super::ledger::{Dismissed, Ledger};
 use super::notes::{self, Side, StopCause};
 use super::{claim, select_logs};
 use crate::output::{self, Format};
@@ -31,7 +31,7 @@ pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format:
     };
     match claim::holding(&ledger, logs.keys().cloned().collect(), delete).await {
         // The renewal of the claim can be the first to learn of the end.
-        Err(error) if patterns.is_empty() && matches!(error.downcast_ref(), Some(super::ledger::Dismissed::Ended)) => {}
+        Err(error) if patterns.is_empty() && matches!(error.downcast_ref(), Some(Dismissed::Ended)) => {}
         outcome => outcome?,
     }
 
@@ -53,7 +53,11 @@ pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format
         }
     }
     let ledger = Ledger::new(admin, &record.name).await?;
-    ledger.act(MigrationAction::Finish { topics: None, force }, Vec::new()).await?;
+    ledger.refresh().await?;
+if !logs.is_empty() && !claim::is_running(record, ledger.now_ms()) {
+output::warn("`flotilla migrate run` is not running, so late records at the source may have gone unnoticed");
+}
+ledger.act(MigrationAction::Finish { topics: None, force }, Vec::new()).await?;
 
     for log in &logs {
         for group in notes::readers(record, log, Side::Source) {

@@ -2,12 +2,10 @@
 //! Invariant: a URL that may hold a password is refused and never repeated, so an accepted URL can be stored.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use node_core::config::Secret;
-use node_core::seams::Stream;
 use node_core::seams::tls::{self, Identity, Pem};
 use percent_encoding::percent_decode_str;
 
@@ -15,7 +13,6 @@ use crate::client::{Credentials, Mechanism};
 use crate::credentials::{first_line, read_text, system_ca_file};
 
 const PASSWORD: &str = "FLOTILLA_SOURCE_PASSWORD";
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Source")]
@@ -96,19 +93,6 @@ impl Endpoint {
         let credentials = Credentials { tls, user: options.user()?, mechanism: options.source_mechanism };
         let path = percent_decode_str(path).decode_utf8_lossy().into_owned();
         Ok(Self { protocol, url, addresses, path, credentials })
-    }
-
-    /// Opens a connection to the first address that accepts one, with TLS if that is configured.
-    pub async fn connect(&self) -> anyhow::Result<Stream> {
-        let mut failures = Vec::new();
-        for address in &self.addresses {
-            match tokio::time::timeout(CONNECT_TIMEOUT, self.credentials.dial(address)).await {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => failures.push(format!("{address}: {error}")),
-                Err(_) => failures.push(format!("{address}: no response within {CONNECT_TIMEOUT:?}")),
-            }
-        }
-        bail!("cannot connect to the source at {}", failures.join("; "))
     }
 }
 

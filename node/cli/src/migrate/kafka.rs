@@ -61,7 +61,9 @@ impl Source for Kafka {
         Ok(source.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default().to_string())
     }
 
-    async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
+    fn interruptions(&self) -> u64 { self.sides.source.interruptions() }
+
+async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
         configs::list(self.sides.client(side), only).await
     }
 

@@ -104,7 +104,9 @@ impl Source for Nats<'_> {
         Ok(String::new())
     }
 
-    async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
+    fn interruptions(&self) -> u64 { *self.source.failures.lock() }
+
+async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
         let streams = self.client(side).streams().await?;
         streams.iter().for_each(|stream| self.note_rules(side, stream));
         let logs = streams.iter().filter(|stream| is_selected(only, stream.name())).map(|stream| Log {

@@ -80,7 +80,7 @@ pub struct Survey<'a, S> {
     ledger: &'a Ledger,
     entries: BTreeMap<String, LogEntry>,
     at_source: BTreeMap<String, Log>,
-    pub in_flotilla: BTreeMap<String, Log>,
+    in_flotilla: BTreeMap<String, Log>,
 }
 
 impl<'a, S: Source> Survey<'a, S> {

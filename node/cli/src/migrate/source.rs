@@ -89,7 +89,10 @@ pub trait Source {
     /// Identifies the source cluster. Empty if the protocol has no such id.
     async fn identity(&self) -> Result<String>;
 
-    /// The logs that match `only` (see `args::is_selected`), without internal ones.
+    /// Grows whenever the source may have lost records, as after a reconnection or an election.
+fn interruptions(&self) -> u64;
+
+/// The logs that match `only` (see `args::is_selected`), without internal ones.
     async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>>;
 
     /// The name of the topic that stores the log in Flotilla.

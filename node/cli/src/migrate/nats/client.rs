@@ -29,7 +29,9 @@ const READ_BYTES: usize = 64 << 10;
 pub struct Client {
     addresses: Mutex<Vec<String>>,
     credentials: Credentials,
-    idle: Mutex<Vec<(Instant, Connection)>>,
+    /// The number of calls that have lost their connection.
+pub failures: Mutex<u64>,
+idle: Mutex<Vec<(Instant, Connection)>>,
     permits: Semaphore,
 }
 
@@ -37,7 +39,7 @@ impl Client {
     /// `addresses` must not be empty. A password without a user name is sent as a token.
     pub fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
         let permits = Semaphore::new(CONNECTIONS_MAX);
-        Self { addresses: Mutex::new(addresses), credentials, idle: Mutex::default(), permits }
+        Self { addresses: Mutex::new(addresses), credentials, failures: Mutex::default(), idle: Mutex::default(), permits }
     }
 
     /// What the server says about itself in its line INFO.
@@ -59,8 +61,7 @@ impl Client {
 
         let responses = connection.exchange(requests).await;
         if responses.is_ok() {
-            self.idle.lock().push((Instant::now(), connection));
-        } else {
+            self.idle.lock().push((Instant::now(), connection)); } else { *self.failures.lock() += 1; } else {
             self.idle.lock().clear();
             self.addresses.lock().rotate_left(1);
         }
