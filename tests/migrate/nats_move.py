@@ -7,6 +7,7 @@ import asyncio
 import base64
 import json
 import secrets
+import socket
 import ssl
 import threading
 import time
@@ -368,10 +369,18 @@ def unusual_streams_arrive_whole() -> None:
         old.publish("ids.a", b"\xff\0", {"Nats-Msg-Id": "one", "Nats-Expected-Last-Sequence": "0"})
         old.publish("ids.large", secrets.token_bytes(1 << 20))
         old.stream("headers")
-        old.publish("headers.a", b"", {"two words": "a", "Status": "b"})
+        # nats.py sends neither a repeated header nor a name with a space.
+        with socket.create_connection(("127.0.0.1", move.server.port)) as raw:
+            block = b"NATS/1.0\r\nTag: a\r\nTag: b\r\ntwo words: c\r\n\r\n"
+            raw.sendall(b'CONNECT {"headers":true,"user":"app","pass":"app"}\r\nHPUB headers.a %d %d\r\n%s\r\n'
+                        % (len(block), len(block), block))
+            until("the headers are stored", lambda: old.messages("headers"))
+        old.stream("history", 2, max_msgs_per_subject=1)
         old.stream("sparse", 5)
         move.start()
-        move.await_copy("empty", "purged", "full", "sealed", "ids", "headers", "sparse")
+        move.await_copy("empty", "purged", "full", "sealed", "ids", "headers", "sparse", "history")
+        old.stream("history", verb="UPDATE", max_msgs_per_subject=3)
+        old.fill("history", range(3, 9))
         assert "error" in json.loads(wait(new.client.request("ids.early", b"", 30)).data)
 
         # More deletions than NATS is asked to list.
@@ -387,7 +396,8 @@ def unusual_streams_arrive_whole() -> None:
 
         assert "--no-rollback" in move.command("cutover", "--stream", "ids", status=1)
         assert "full: max_bytes is raised" in move.cutover("*")
-        move.assert_same("empty", "purged", "full", "sealed", "ids", "sparse", "added")
+        move.assert_same("empty", "purged", "full", "sealed", "ids", "sparse", "added", "history")
+        assert b"Tag: a\r\nTag: b\r\n" in base64.b64decode(new.messages("headers")[1]["hdrs"])
         assert new.do("STREAM.INFO.sealed")["config"]["sealed"]
         new.stream("empty", max_msgs=7)
         new.stream("ids", duplicate_window=3600 * SECOND, metadata={"team": "a"})
@@ -450,6 +460,32 @@ def dangers_stop_only_their_stream() -> None:
         move.command("abort", "--stream", "recreated")
         move.await_copy("recreated")
         move.assert_same("recreated")
+
+
+@scenario
+def a_restarted_source_continues_unless_it_is_damaged() -> None:
+    with migration() as move:
+        old = move.old
+        old.stream("updated", 2)
+        old.stream("damaged", 2)
+        move.start()
+        move.await_copy("updated", "damaged")
+        move.run.kill()
+        old.publish("damaged.a", b"intact")
+        old.fill("damaged", [4, 5])
+
+        for limit in (10, 20):
+            old.stream("updated", verb="UPDATE", max_msgs=limit)
+            move.server.stop()
+            until("the client disconnects", lambda: not old.client.is_connected)
+            [block] = move.server.data.rglob("damaged/msgs/*.blk")
+            block.write_bytes(block.read_bytes().replace(b"intact", b"broken"))
+            move.server.start()
+            until("the client reconnects", lambda: old.client.is_connected)
+        move.run.start()
+        move.cutover("updated")
+        print(old.state("damaged"), list(old.messages("damaged")))
+        assert "offset 2" in move.cutover("damaged", "--timeout", "5s", status=1)
 
 
 @scenario
