@@ -104,9 +104,11 @@ impl Source for Nats<'_> {
         Ok(String::new())
     }
 
-    fn interruptions(&self) -> u64 { *self.source.failures.lock() }
+    fn interruptions(&self) -> u64 {
+        *self.source.failures.lock()
+    }
 
-async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
+    async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
         let streams = self.client(side).streams().await?;
         streams.iter().for_each(|stream| self.note_rules(side, stream));
         let logs = streams.iter().filter(|stream| is_selected(only, stream.name())).map(|stream| Log {
@@ -117,6 +119,16 @@ async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
             tombstone_retention: None,
         });
         Ok(logs.collect())
+    }
+
+    /// nats-server can report another creation time after a restart, if the stream was updated since the previous one.
+    async fn is_same_log(&self, log: &str) -> Result<bool> {
+        let originals = self.reader(Side::Source, log).read(0..i64::MAX, 1).await?.batches;
+        let Some(first) = originals.first() else { return Ok(false) };
+        let offset = first.header().base_offset;
+        let copies = self.reader(Side::Flotilla, log).read(offset..offset + 1, 1).await?.batches;
+        let content = |batch: &Batch| (batch.header().base_timestamp, batch.body());
+        Ok(copies.first().map(content) == Some(content(first)))
     }
 
     fn topic_name(&self, log: &str) -> String {

@@ -176,11 +176,14 @@ impl<'a, S: Source> Survey<'a, S> {
             }
             (None, None, Some(ours)) => self.add(ours, Stage::Flotilla).await?,
             (Some(LogEntry { identity: None, .. }), None, Some(ours)) => self.source.define(Side::Source, ours).await?,
-            (Some(entry @ LogEntry { identity: None, .. }), Some(log), _) => {
+            (Some(entry), Some(log), _) if entry.identity.as_ref() != Some(&log.identity) => {
+                if entry.identity.is_some() && !self.source.is_same_log(name).await? {
+                    return Ok(false);
+                }
                 let entry = LogEntry { identity: Some(log.identity.clone()), ..entry.clone() };
                 self.ledger.save(vec![notes::set(notes::entry_key(name), &entry)]).await?;
             }
-            (Some(entry), Some(log), Some(ours)) if entry.identity.as_ref() == Some(&log.identity) => {
+            (Some(entry), Some(log), Some(ours)) => {
                 match record.topics.get(&entry.topic).and_then(|state| lacking_side(state, log, ours)) {
                     Some(Side::Flotilla) => self.source.define(Side::Flotilla, log).await?,
                     Some(Side::Source) => self.source.define(Side::Source, ours).await?,

@@ -95,6 +95,11 @@ fn interruptions(&self) -> u64;
 /// The logs that match `only` (see `args::is_selected`), without internal ones.
     async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>>;
 
+    /// Whether the source's log is provably the one that was copied, although its identity has changed.
+    async fn is_same_log(&self, _log: &str) -> Result<bool> {
+        Ok(false)
+    }
+
     /// The name of the topic that stores the log in Flotilla.
     fn topic_name(&self, log: &str) -> String;
 

@@ -30,8 +30,8 @@ pub struct Client {
     addresses: Mutex<Vec<String>>,
     credentials: Credentials,
     /// The number of calls that have lost their connection.
-pub failures: Mutex<u64>,
-idle: Mutex<Vec<(Instant, Connection)>>,
+    pub failures: Mutex<u64>,
+    idle: Mutex<Vec<(Instant, Connection)>>,
     permits: Semaphore,
 }
 
@@ -39,7 +39,13 @@ impl Client {
     /// `addresses` must not be empty. A password without a user name is sent as a token.
     pub fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
         let permits = Semaphore::new(CONNECTIONS_MAX);
-        Self { addresses: Mutex::new(addresses), credentials, failures: Mutex::default(), idle: Mutex::default(), permits }
+        Self {
+            addresses: Mutex::new(addresses),
+            credentials,
+            failures: Mutex::default(),
+            idle: Mutex::default(),
+            permits,
+        }
     }
 
     /// What the server says about itself in its line INFO.
@@ -61,7 +67,9 @@ impl Client {
 
         let responses = connection.exchange(requests).await;
         if responses.is_ok() {
-            self.idle.lock().push((Instant::now(), connection)); } else { *self.failures.lock() += 1; } else {
+            self.idle.lock().push((Instant::now(), connection));
+        } else {
+            *self.failures.lock() += 1;
             self.idle.lock().clear();
             self.addresses.lock().rotate_left(1);
         }

@@ -81,7 +81,8 @@ impl Reader<'_> {
     /// Reads from the start of `range`, and stops at its end or after about `bytes_max`.
     pub async fn read(&self, range: Range<i64>, bytes_max: usize) -> Result<Chunk, Fault> {
         // Beyond the end, "no message" would not mean that the message is deleted.
-        let end = range.end.min(self.client.stream(self.stream).await?.state.end);
+        let state = self.client.stream(self.stream).await?.state;
+        let end = range.end.min(state.end);
         let mut chunk = Chunk { batches: Vec::new(), next: range.start };
         let mut bytes_left = bytes_max.max(1);
         let mut window = 1;
@@ -101,7 +102,20 @@ impl Reader<'_> {
             bytes_left = bytes_left.saturating_sub(sizes.clone().sum());
             window = (2 * sizes.len()).min(bytes_left / sizes.max().unwrap_or(1)).clamp(1, WINDOW_MAX);
         }
+        if self.side == Side::Source && state.num_deleted == 0 {
+            self.check_complete(&chunk, range.start.max(state.start())).await?;
+        }
         Ok(chunk)
+    }
+
+    /// nats-server skips a message that it cannot read. Among deletions, only the cutover's count shows that.
+    async fn check_complete(&self, chunk: &Chunk, from: i64) -> Result<(), Fault> {
+        let Some(offset) = gaps_in(chunk, from).first().map(|gap| gap.start) else { return Ok(()) };
+        let state = self.client.stream(self.stream).await?.state;
+        if state.num_deleted > 0 || offset < state.start() {
+            return Ok(());
+        }
+        Err(Fault::Record { offset, reason: format!("NATS counts sequence {}, but does not return it", offset + 1) })
     }
 
     /// Asks for the next message from each of `window` offsets, and adds those below `end` to the chunk.
@@ -153,14 +167,21 @@ impl Reader<'_> {
         while next < range.end {
             let chunk = self.read(next..range.end, super::CHUNK_BYTES).await?;
             ensure!(chunk.next > next, "the stream {} ends before sequence {}", self.stream, range.end);
-            for offset in chunk.batches.iter().map(|batch| batch.header().base_offset).chain([chunk.next]) {
-                if next < offset {
-                    gaps.push(next..offset);
-                }
-                next = offset + 1;
-            }
+            gaps.extend(gaps_in(&chunk, next));
             next = chunk.next;
         }
         Ok(gaps)
     }
+}
+
+fn gaps_in(chunk: &Chunk, from: i64) -> Vec<Range<i64>> {
+    let mut gaps = Vec::new();
+    let mut next = from;
+    for offset in chunk.batches.iter().map(|batch| batch.header().base_offset).chain([chunk.next]) {
+        if next < offset {
+            gaps.push(next..offset);
+        }
+        next = offset + 1;
+    }
+    gaps
 }
