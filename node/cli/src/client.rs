@@ -64,8 +64,8 @@ struct View {
     brokers: BTreeMap<i32, String>,
     controller: Option<i32>,
     leaders: BTreeMap<(String, i32), i32>,
-leader_epochs: BTreeMap<(String, i32), i32>,
-interruptions: u64,
+    leader_epochs: BTreeMap<(String, i32), i32>,
+    interruptions: u64,
 }
 
 /// A growing delay between retries, with a deadline.
@@ -116,9 +116,11 @@ impl Client {
     }
 
     /// The number of reconnections and leader changes so far.
-pub fn interruptions(&self) -> u64 { self.0.view.lock().interruptions }
+    pub fn interruptions(&self) -> u64 {
+        self.0.view.lock().interruptions
+    }
 
-/// A new connection of its own, logged in.
+    /// A new connection of its own, logged in.
     pub async fn open(&self, address: &str) -> Result<Opened, Error> {
         let opening = Box::pin(async {
             let mut opened = Opened::new(address, &self.0.credentials).await?;
@@ -141,7 +143,9 @@ pub fn interruptions(&self) -> u64 { self.0.view.lock().interruptions }
             return Ok(connection.clone());
         }
         let connection = Arc::new(Connection::new(self.open(address).await?));
-        if link.replace(connection.clone()).is_some() { self.0.view.lock().interruptions += 1; }
+        if link.replace(connection.clone()).is_some() {
+            self.0.view.lock().interruptions += 1;
+        }
         Ok(connection)
     }
 
@@ -229,8 +233,8 @@ pub fn interruptions(&self) -> u64 { self.0.view.lock().interruptions }
                 let key = (name.to_string(), partition.partition_index);
                 if partition.leader_id >= 0 && partition.error_code == 0 {
                     let earlier = view.leader_epochs.insert(key.clone(), partition.leader_epoch);
-view.interruptions += u64::from(earlier.is_some_and(|epoch| epoch != partition.leader_epoch));
-view.leaders.insert(key, partition.leader_id);
+                    view.interruptions += u64::from(earlier.is_some_and(|epoch| epoch != partition.leader_epoch));
+                    view.leaders.insert(key, partition.leader_id);
                 } else {
                     view.leaders.remove(&key);
                 }

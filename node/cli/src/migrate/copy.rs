@@ -113,7 +113,7 @@ struct Lane<'a, S> {
     truncated_at: BTreeMap<Partition, Instant>,
     /// The offsets of the batches that Flotilla has rejected. The records before them are still copied.
     rejected: BTreeMap<Partition, i64>,
-interruptions: u64,
+    interruptions: u64,
 }
 
 /// Runs until a log stops or the cluster is unreachable.
@@ -126,7 +126,7 @@ pub async fn run<S: Source>(session: &Session<'_, S>) -> Result<()> {
         failed_at: BTreeMap::new(),
         truncated_at: BTreeMap::new(),
         rejected: BTreeMap::new(),
-interruptions: session.source.interruptions(),
+        interruptions: session.source.interruptions(),
     });
     tokio::try_join!(try_join_all(lanes.map(Lane::run)), keep_deleting(session, &partitions)).map(drop)
 }
@@ -247,12 +247,12 @@ impl<S: Source> Lane<'_, S> {
     /// Returns whether anything has advanced.
     async fn round(&mut self) -> Result<bool> {
         // Another worker may have received the error of an interruption, or nobody at all.
-let interruptions = self.session.source.interruptions();
-if std::mem::replace(&mut self.interruptions, interruptions) != interruptions {
-std::mem::take(&mut self.tracks).keys().for_each(|partition| self.session.board.publish(partition, None));
-}
+        let interruptions = self.session.source.interruptions();
+        if std::mem::replace(&mut self.interruptions, interruptions) != interruptions {
+            std::mem::take(&mut self.tracks).keys().for_each(|partition| self.session.board.publish(partition, None));
+        }
 
-self.tracks.values_mut().for_each(Track::seek_last_record);
+        self.tracks.values_mut().for_each(Track::seek_last_record);
         let reads = self.longest_waiting(Track::unread, |track| track.read_at);
         let checks = self.longest_waiting(Track::uncompared, |track| track.compared_at).into_iter();
         let checks =

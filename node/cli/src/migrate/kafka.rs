@@ -61,9 +61,11 @@ impl Source for Kafka {
         Ok(source.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default().to_string())
     }
 
-    fn interruptions(&self) -> u64 { self.sides.source.interruptions() }
+    fn interruptions(&self) -> u64 {
+        self.sides.source.interruptions()
+    }
 
-async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
+    async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
         configs::list(self.sides.client(side), only).await
     }
 

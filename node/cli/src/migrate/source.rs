@@ -90,9 +90,9 @@ pub trait Source {
     async fn identity(&self) -> Result<String>;
 
     /// Grows whenever the source may have lost records, as after a reconnection or an election.
-fn interruptions(&self) -> u64;
+    fn interruptions(&self) -> u64;
 
-/// The logs that match `only` (see `args::is_selected`), without internal ones.
+    /// The logs that match `only` (see `args::is_selected`), without internal ones.
     async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>>;
 
     /// Whether the source's log is provably the one that was copied, although its identity has changed.

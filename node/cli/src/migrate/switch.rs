@@ -142,7 +142,9 @@ impl<S: Source> Switch<'_, S> {
     async fn perform(&self) -> Result<()> {
         self.check()?;
         // Completes an interrupted decision. An unavailable log outside the set must not block the command.
-if let Err(error) = self.ledger.act(MigrationAction::Align, Vec::new()).await { self.board.wait_for(error); }
+        if let Err(error) = self.ledger.act(MigrationAction::Align, Vec::new()).await {
+            self.board.wait_for(error);
+        }
         if self.request.set.late {
             Box::pin(self.append_late()).await?;
         }
