@@ -21,7 +21,7 @@ import nats
 from nats.js.errors import KeyWrongLastSequenceError
 
 from brokers import Nats, certificates
-from harness import TIMEOUT_S, Flotilla, attempt, new_file, run_scenarios, scenario, session, until
+from harness import TIMEOUT_S, Flotilla, attempt, cli, new_file, run_scenarios, scenario, session, until
 
 Json = dict[str, Any]
 
@@ -484,7 +484,6 @@ def a_restarted_source_continues_unless_it_is_damaged() -> None:
             until("the client reconnects", lambda: old.client.is_connected)
         move.run.start()
         move.cutover("updated")
-        print(old.state("damaged"), list(old.messages("damaged")))
         assert "offset 2" in move.cutover("damaged", "--timeout", "5s", status=1)
 
 
@@ -515,6 +514,9 @@ def the_dry_run_names_what_blocks() -> None:
 
     server = Nats(USERS, f'leafnodes {{ remotes: [{{ url: "nats://{server.address}" }}] }}')
     assert verdicts("--source-http", f"http://{server.monitoring}", status=1)["leaf nodes"] == "blocks"
+
+    server = Nats(f'authorization {{ token: "{PASSWORD}" }}')
+    cli("migrate", "run", server.url, "--dry-run", env={"FLOTILLA_SOURCE_PASSWORD": PASSWORD})
 
 
 threading.Thread(target=LOOP.run_forever, daemon=True).start()
