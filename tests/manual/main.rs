@@ -32,7 +32,7 @@ const ON_ONE_MACHINE: &str = "\n## On one machine\n";
 /// `tests/deploy` follows this page on booted systems.
 const INSTALL: &str = "docs/install.md";
 /// These pages need the system that their reader moves from.
-const BESIDE_A_PEER: [&str; 2] = ["docs/from-redis.md", "docs/from-nats.md"];
+const BESIDE_A_PEER: [&str; 3] = ["docs/from-kafka.md", "docs/from-redis.md", "docs/from-nats.md"];
 
 /// Runs a script of this folder behind `wrapper`. The script may import the modules of `tests/deploy`.
 fn passes(wrapper: &mut Command, script: &str, arguments: &[&str]) {

@@ -1,4 +1,4 @@
-"""Runs MirrorMaker with the file of docs/from-kafka.md, from a real Apache Kafka, and moves a group with it."""
+"""Follows docs/from-kafka.md beside a real Apache Kafka: first its commands, then its file for MirrorMaker."""
 
 import re
 
@@ -6,7 +6,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from common import REPOSITORY, WORK, run, until
-from moving import NODES, PORT, old_system, running
+from moving import NODES, PORT, follow, old_system, running
 
 OLD, NEW = f"127.0.0.1:{PORT}", ",".join(node["kafka"] for node in NODES)
 CLIENTS = REPOSITORY / "tests/clients"
@@ -78,8 +78,25 @@ def read(address, group):
     return got
 
 
+def create_payments(admin):
+    """The topic and the group that the guide moves."""
+    admin.create_topics([NewTopic("payments", 1, 1)])["payments"].result()
+    producer = client(Producer, OLD, **{"enable.idempotence": True})
+    for value in ("book", "lamp"):
+        producer.produce("payments", value)
+    assert producer.flush(60) == 0
+
+    consumer = member(OLD, "accounting")
+    consumer.subscribe(["payments"])
+    consumer.commit(consumer.poll(60), asynchronous=False)
+    consumer.close()
+
+
 with old_system(CLIENTS / "peer-kafka", "--port", str(PORT), "--controller-port", str(PORT + 1), "--data", WORK):
     admin = client(AdminClient, OLD)
+    create_payments(admin)
+    follow("from-kafka.md", "kafka1:9092")
+
     admin.create_topics([NewTopic("orders", PARTITIONS, 1, config={"retention.ms": "86400000"})])["orders"].result()
     # MirrorMaker notes ten offsets at a time and skips the others. It moves no group that is behind the first note.
     produce([0])

@@ -25,7 +25,7 @@ COMMAND_SECONDS_MAX = 300
 REPEAT_SECONDS = 10 if REWRITE else 90
 # Of a page with this heading, only that section runs on a dev cluster, and the rest on machines.
 ON_ONE_MACHINE = "On one machine"
-LOOKS = re.compile(r"flotilla \w+ (ls|describe|health|peek|plan)\b|^curl (?!.*(--json|--data))")
+LOOKS = re.compile(r"flotilla \w+ (ls|describe|health|peek|plan)\b|migrate status|^curl (?!.*(--json|--data))")
 
 PARTS = re.compile(
     r"^#+ (?P<heading>[^\n]*)|^<!-- test: (?P<hidden>.*?) -->|^```(?P<language>\w*)\n(?P<block>.*?)^```$", re.M | re.S
