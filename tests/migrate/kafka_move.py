@@ -4,8 +4,8 @@ import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
 
-from brokers import Kafka
-from harness import Flotilla, new_file, new_path, run_scenarios, scenario, scope, session, until
+from brokers import Kafka, kafka_program, output
+from harness import Flotilla, new_file, new_path, report, run_scenarios, scenario, scope, session, until
 from kafka_load import Application, Transactional, running
 from kafka_sides import COMPACTED, QUICK_CLEANER, Migration, Side, change_byte, numbered, segment
 
@@ -210,20 +210,29 @@ def a_share_group_moves_alone_and_skips_gaps(kafka: Kafka) -> None:
     old, new = move.old, move.new
     move.fill("jobs")
     old.set_config("workers", "share.auto.offset.reset", "earliest", kind="group")
-    assert old.work("workers", "jobs", 9) == list(range(10))
-    old.transact("jobs", range(10, 15))
+    old.work("workers", "jobs", range(10))
+    old.write("jobs", [10])
+    old.work("workers", "jobs", range(10, 11))
+    old.transact("jobs", range(11, 15))
     old.transact("jobs", range(15, 20))
+
+    # The start offset that Kafka stores can lag behind the last acknowledgement.
+    tool = kafka_program("org.apache.kafka.tools.consumer.group.ShareGroupCommand")
+    described = output(*tool, "--bootstrap-server", kafka.bootstrap, "--describe", "--group", "workers")
+    start = int(dict(zip(*map(str.split, described.splitlines())))["START-OFFSET"])
+    report(f"the share group starts at offset {start} in Kafka")
+    assert start in (10, 11)
 
     move.start()
     move.await_equal("jobs")
     move.allow_writing()
     move.do("cutover --group workers")
     old.write("jobs", range(20, 30))
-    assert new.work("workers", "jobs", 29) == list(range(10, 30))
+    new.work("workers", "jobs", range(start, 30))
 
     old.write("jobs", range(30, 40))
     move.do("rollback --group workers")
-    assert old.work("workers", "jobs", 39) == list(range(30, 40))
+    old.work("workers", "jobs", range(30, 40))
 
 
 def resume_from(move: Migration, backup: Path) -> None:

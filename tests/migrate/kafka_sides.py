@@ -165,8 +165,9 @@ class Side:
     def await_position(self, group: str, topic: str, offset: int) -> None:
         until(f"{group} is at offset {offset}", lambda: self.position(group, topic) == offset)
 
-    def work(self, group: str, topic: str, last: int) -> list[int]:
-        """What a member of a share group accepts, up to the number `last`."""
+    def work(self, group: str, topic: str, expected: range) -> None:
+        """A member of a share group must get exactly the expected numbers, and accepts them."""
+        last = expected[-1]
         numbers = []
         with closing(ShareConsumer(self.config | {"group.id": group})) as consumer:
             consumer.subscribe([topic])
@@ -177,7 +178,7 @@ class Side:
 
             until(f"{group} has accepted {last}", has_last)
             assert not any(consumer.commit_sync().values())
-        return numbers
+        assert numbers == list(expected), numbers
 
 
 def numbered(number: int) -> dict[str, Any]:
