@@ -26,7 +26,7 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, meta
 use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
-pub use commits::{Commit, Commits, GroupType};
+pub use commits::{Commit, Commits, GroupAdmin, GroupType};
 pub use connection::{Connection, common_version};
 pub use consumer::{FetchLimits, Fetched, Position, UNPACKED_BYTES_MAX};
 pub use error::{Error, connect_hint};

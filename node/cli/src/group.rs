@@ -188,7 +188,7 @@ async fn alter(client: &Client, format: Format, wanted: Alter) -> anyhow::Result
 
 /// Refuses a group with members. Returns whether it is a share group.
 async fn require_empty(client: &Client, group: &str) -> anyhow::Result<bool> {
-    let of_share_group = client.share_members(group).await?;
+    let of_share_group = client.group_admin().share_members(group).await?;
     let is_share = of_share_group.is_some();
     let members = match of_share_group {
         Some(members) => members,
@@ -428,13 +428,13 @@ async fn reset(client: &Client, format: Format, reset: Reset) -> anyhow::Result<
 
     let all = client.partitions(&topic, false).await?;
     let before = match is_share {
-        true => client.share_starts(&group, &topic, &all).await?,
+        true => client.group_admin().share_starts(&group, &topic, &all).await?,
         false => client.committed(&group, &topic, &all).await?,
     };
     let starts = offsets(client, &topic, &partitions, Whence::At(SeekTo::Start)).await?;
     let after = offsets(client, &topic, &partitions, to).await?;
     if !dry_run && is_share {
-        client.set_share_starts(&group, &topic, &after).await?;
+        client.group_admin().set_share_starts(&group, &topic, &after).await?;
     } else if !dry_run {
         client.commit(&group, &topic, &after).await?;
     }

@@ -26,9 +26,19 @@ pub enum GroupType {
     Other(String),
 }
 
+/// Lists groups of all types, and reads and sets their positions without joining them.
+#[derive(Clone, Copy)]
+pub struct GroupAdmin<'a>(pub(super) &'a Client);
+
 impl Client {
+    pub fn group_admin(&self) -> GroupAdmin<'_> {
+        GroupAdmin(self)
+    }
+}
+
+impl GroupAdmin<'_> {
     /// The groups that this user may describe. Each broker lists only those that it coordinates, so all must answer.
-    pub async fn groups(&self) -> Result<BTreeMap<String, GroupType>, Error> {
+    pub async fn groups(self) -> Result<BTreeMap<String, GroupType>, Error> {
         match self.reachable_groups().await? {
             (groups, None) => Ok(groups),
             (_, Some(error)) => Err(error),
@@ -36,10 +46,10 @@ impl Client {
     }
 
     /// The groups of the brokers that answer, and the error of a broker that does not.
-    pub async fn reachable_groups(&self) -> Result<(BTreeMap<String, GroupType>, Option<Error>), Error> {
+    pub async fn reachable_groups(self) -> Result<(BTreeMap<String, GroupType>, Option<Error>), Error> {
         let mut groups = BTreeMap::new();
         let mut failure = None;
-        for broker in self.metadata(Some(&[]), false).await?.brokers {
+        for broker in self.0.metadata(Some(&[]), false).await?.brokers {
             match self.groups_of(broker.node_id).await {
                 Ok(listed) => groups.extend(listed),
                 Err(error) => failure = Some(error),
@@ -48,8 +58,8 @@ impl Client {
         Ok((groups, failure))
     }
 
-    async fn groups_of(&self, broker: i32) -> Result<Vec<(String, GroupType)>, Error> {
-        let answer = self.broker(broker).await?.call(&ListGroupsRequest::default()).await?;
+    async fn groups_of(self, broker: i32) -> Result<Vec<(String, GroupType)>, Error> {
+        let answer = self.0.broker(broker).await?.call(&ListGroupsRequest::default()).await?;
         Error::check(answer.error_code)?;
         let typed = answer.groups.iter().map(|group| {
             let group_type = match group.protocol_type.as_str() {
@@ -63,16 +73,16 @@ impl Client {
     }
 
     /// What a group has committed in all topics. Commits of open transactions are left out.
-    pub async fn commits(&self, group: &str) -> Result<Commits, Error> {
+    pub async fn commits(self, group: &str) -> Result<Commits, Error> {
         self.fetch_commits(group, false).await
     }
 
     /// Like [`Self::commits`], but fails with UNSTABLE_OFFSET_COMMIT while a transaction has commits of the group.
-    pub async fn stable_commits(&self, group: &str) -> Result<Commits, Error> {
+    pub async fn stable_commits(self, group: &str) -> Result<Commits, Error> {
         self.fetch_commits(group, true).await
     }
 
-    async fn fetch_commits(&self, group: &str, require_stable: bool) -> Result<Commits, Error> {
+    async fn fetch_commits(self, group: &str, require_stable: bool) -> Result<Commits, Error> {
         let asked = OffsetFetchRequestGroup { group_id: text(group), topics: None, ..Default::default() };
         let request = OffsetFetchRequest { groups: vec![asked], require_stable, ..Default::default() };
         let read = |answer: OffsetFetchResponse| {
@@ -93,11 +103,11 @@ impl Client {
             }
             Ok(commits)
         };
-        self.ask_coordinator(group, &request, read).await
+        self.0.ask_coordinator(group, &request, read).await
     }
 
     /// Commits offsets of a group without members. They carry no leader epoch, which holds in only one cluster.
-    pub async fn commit_all(&self, group: &str, commits: &Commits) -> Result<(), Error> {
+    pub async fn commit_all(self, group: &str, commits: &Commits) -> Result<(), Error> {
         let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
         for ((topic, partition), commit) in commits {
             by_topic.entry(topic).or_default().push(OffsetCommitRequestPartition {
@@ -116,6 +126,6 @@ impl Client {
             topics: by_topic.into_iter().map(topic).collect(),
             ..Default::default()
         };
-        self.send_commit(&request).await
+        self.0.send_commit(&request).await
     }
 }

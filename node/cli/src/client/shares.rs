@@ -12,18 +12,19 @@ use wire::kafka::messages::{
     DescribeShareGroupOffsetsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use super::{Client, Commit, Commits, Error, Offsets, text};
+use super::commits::GroupAdmin;
+use super::{Commit, Commits, Error, Offsets, text};
 
-impl Client {
+impl GroupAdmin<'_> {
     /// The members of a share group, each as "client at host". `None` unless there is such a share group.
-    pub async fn share_members(&self, group: &str) -> Result<Option<Vec<String>>, Error> {
+    pub async fn share_members(self, group: &str) -> Result<Option<Vec<String>>, Error> {
         let request = ShareGroupDescribeRequest { group_ids: vec![text(group)], ..Default::default() };
         let read = |answer: ShareGroupDescribeResponse| {
             let found = answer.groups.first().ok_or(Error::NoLeader)?;
             Error::check(found.error_code)?;
             Ok(Vec::from_iter(found.members.iter().map(|it| format!("{} at {}", it.client_id, it.client_host))))
         };
-        match self.ask_coordinator(group, &request, read).await {
+        match self.0.ask_coordinator(group, &request, read).await {
             Err(
                 Error::Unsupported(_)
                 | Error::Code { code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion, .. },
@@ -33,7 +34,7 @@ impl Client {
     }
 
     /// The offset of the oldest record that a share group has not finished, in each partition that it has fetched.
-    pub async fn share_starts(&self, group: &str, topic: &str, partitions: &[i32]) -> Result<Offsets, Error> {
+    pub async fn share_starts(self, group: &str, topic: &str, partitions: &[i32]) -> Result<Offsets, Error> {
         let topic = DescribeShareGroupOffsetsRequestTopic {
             topic_name: text(topic),
             partitions: partitions.to_vec(),
@@ -44,7 +45,7 @@ impl Client {
     }
 
     /// Like [`Self::share_starts`], for all topics.
-    pub async fn all_share_starts(&self, group: &str) -> Result<Commits, Error> {
+    pub async fn all_share_starts(self, group: &str) -> Result<Commits, Error> {
         match self.describe_share_starts(group, None).await {
             Err(Error::Code { code: ErrorCode::GroupIdNotFound, .. }) => Ok(Commits::new()),
             starts => starts,
@@ -52,7 +53,7 @@ impl Client {
     }
 
     async fn describe_share_starts(
-        &self,
+        self,
         group: &str,
         topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
     ) -> Result<Commits, Error> {
@@ -74,11 +75,11 @@ impl Client {
             }
             Ok(starts)
         };
-        self.ask_coordinator(group, &request, read).await
+        self.0.ask_coordinator(group, &request, read).await
     }
 
     /// Has a share group without members start anew at these offsets. A group that does not exist is created.
-    pub async fn set_share_starts(&self, group: &str, topic: &str, starts: &Offsets) -> Result<(), Error> {
+    pub async fn set_share_starts(self, group: &str, topic: &str, starts: &Offsets) -> Result<(), Error> {
         let partition = |(index, offset): (&i32, &i64)| AlterShareGroupOffsetsRequestPartition {
             partition_index: *index,
             start_offset: *offset,
@@ -98,6 +99,6 @@ impl Client {
             partitions
                 .try_for_each(|it| Error::check_with(it.error_code, it.error_message.as_ref().map(|m| m.as_str())))
         };
-        self.ask_coordinator(group, &request, read).await
+        self.0.ask_coordinator(group, &request, read).await
     }
 }

@@ -111,10 +111,10 @@ impl Survey<'_> {
     }
 
     async fn groups(&mut self) -> Result<(), Error> {
-        for (name, kind) in self.source.groups().await? {
+        for (name, kind) in self.source.group_admin().groups().await? {
             let positions = match kind {
-                GroupType::Share => self.source.all_share_starts(&name).await,
-                _ => self.source.commits(&name).await,
+                GroupType::Share => self.source.group_admin().all_share_starts(&name).await,
+                _ => self.source.group_admin().commits(&name).await,
             };
             match positions {
                 Ok(positions) if self.only.is_empty() || positions.keys().any(|(topic, _)| self.selects(topic)) => {

@@ -14,7 +14,7 @@ use wire::kafka::messages::MetadataRequest;
 use wire::kafka::messages::metadata::MetadataRequestTopic;
 
 use super::pairs::{self, Pair, Translation};
-use super::reader::BatchReader;
+use super::reader::{BatchReader, records_of};
 use super::sides::{Sides, bounds, key};
 use super::transfer::{Checkpoint, Transfer};
 use crate::client::{COMMAND_TIMEOUT, Client, Error, text};
@@ -193,17 +193,25 @@ impl Translator {
     }
 }
 
-/// A batch that compaction has thinned still spans the offsets of all its records.
+/// Leaves out removed records. In a topic that began in Flotilla, the source may never have got them.
 async fn read_runs(flotilla: &Client, partition: &Partition, between: &Range<Pair>) -> Result<Runs> {
     let from = between.start.flotilla.max(flotilla.extent(&key(partition)).await?.start);
     let mut batches = BatchReader::new(flotilla, partition, from..between.end.flotilla);
     let mut runs = Runs::new();
-    while let Some(batch) = batches.next().await? {
-        let start = batch.header().base_offset.max(between.start.flotilla);
-        let end = (batch.header().last_offset() + 1).min(between.end.flotilla);
+    let mut add = |first: i64, last: i64| {
+        let run = first.max(from)..(last + 1).min(between.end.flotilla);
         match runs.last_mut() {
-            Some(last) if last.end == start => last.end = end,
-            _ => runs.push(start..end),
+            _ if run.is_empty() => {}
+            Some(previous) if previous.end == run.start => previous.end = run.end,
+            _ => runs.push(run),
+        }
+    };
+    while let Some(batch) = batches.next().await? {
+        let header = batch.header();
+        if header.record_count > header.last_offset_delta {
+            add(header.base_offset, header.last_offset());
+        } else {
+            records_of(&batch)?.iter().for_each(|record| add(record.offset, record.offset));
         }
     }
     Ok(runs)

@@ -20,10 +20,12 @@ const GROUPS_IN_FLIGHT: usize = 16;
 
 pub async fn positions(sides: &Sides, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>> {
     let client = sides.client(side);
-    let groups = match client.reachable_groups().await? {
+    let groups = match client.group_admin().reachable_groups().await? {
         (groups, None) => groups,
         // Flotilla keeps listing a node that is down, and a group may be between two coordinators.
-        (groups, Some(_)) if side == Side::Flotilla => sides.source.groups().await?.into_iter().chain(groups).collect(),
+        (groups, Some(_)) if side == Side::Flotilla => {
+            sides.source.group_admin().groups().await?.into_iter().chain(groups).collect()
+        }
         (_, Some(error)) => return Err(error.into()),
     };
     let reads = stream::iter(groups).map(|(group, group_type)| async move {
@@ -43,8 +45,8 @@ async fn positions_of(
     logs: &BTreeSet<String>,
 ) -> Result<Positions> {
     let (commits, prefix) = match group_type {
-        GroupType::Share => (client.all_share_starts(group).await, SHARE),
-        _ => (client.commits(group).await, COMMIT),
+        GroupType::Share => (client.group_admin().all_share_starts(group).await, SHARE),
+        _ => (client.group_admin().commits(group).await, COMMIT),
     };
     let commits = match commits {
         // A user who may describe the cluster also sees the names of groups that are not theirs to move.
@@ -73,10 +75,10 @@ pub async fn write(client: &Client, group: &str, positions: &Positions) -> Resul
     }
 
     if !commits.is_empty() {
-        client.commit_all(group, &commits).await?;
+        client.group_admin().commit_all(group, &commits).await?;
     }
     for (topic, starts) in starts {
-        client.set_share_starts(group, topic, &starts).await?;
+        client.group_admin().set_share_starts(group, topic, &starts).await?;
     }
     Ok(())
 }
@@ -102,10 +104,10 @@ pub async fn copy_configs(sides: &Sides, group: &str) -> Result<()> {
 
 /// An open transaction with offsets of the group counts as a member, because it can still move the group.
 pub async fn has_members(client: &Client, group: &str) -> Result<bool> {
-    if let Some(members) = client.share_members(group).await? {
+    if let Some(members) = client.group_admin().share_members(group).await? {
         return Ok(!members.is_empty());
     }
-    match client.stable_commits(group).await {
+    match client.group_admin().stable_commits(group).await {
         Err(Error::Code { code: ErrorCode::UnstableOffsetCommit, .. }) => Ok(true),
         Err(error) => Err(error.into()),
         Ok(_) => Ok(!client.members(group).await?.is_empty()),

@@ -27,7 +27,7 @@ impl ShareStarts {
     /// The topic is whole by now, so a group that refuses is only a warning.
     pub async fn set(&self, client: &Client, topic: &str) {
         for (group, starts) in &self.0 {
-            if let Err(error) = client.set_share_starts(group, topic, starts).await {
+            if let Err(error) = client.group_admin().set_share_starts(group, topic, starts).await {
                 let each =
                     Vec::from_iter(starts.iter().map(|(index, offset)| format!("{offset} in partition {index}")));
                 output::warn(format!(
