@@ -173,7 +173,7 @@ impl Source for Nats<'_> {
             return Err(anyhow!("the new max_msgs_per_subject is not copied yet").into());
         }
         let record = batch.records(BATCH_BYTES_MAX).ok().and_then(|mut records| records.next()?.ok());
-        let Copied { message_id, replaces, ttl, .. } = copied(&record.context("a batch has no record")?, &rules);
+        let Copied { message_id, replaces, ttl } = copied(&record.context("a batch has no record")?, &rules);
         Ok(PlacedBatch { bytes: batch.bytes().clone(), message_id: message_id.map(Vec::from), replaces, ttl })
     }
 

@@ -19,20 +19,17 @@ pub struct InvalidTtl;
 
 /// What a stream must know about a message that another server has already accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copied<'a> {
-    /// The subject, if the stream keeps its messages by subject.
-    pub key: Option<&'a [u8]>,
+pub struct Copied {
     pub message_id: Option<Bytes>,
     pub replaces: Replaces,
     pub ttl: Option<Ttl>,
 }
 
 /// Reads the headers of a copied message. A header that is invalid, or that the stream does not allow, deletes nothing.
-pub fn copied<'a>(record: &'a Record, limits: &StreamLimits) -> Copied<'a> {
+pub fn copied(record: &Record, limits: &StreamLimits) -> Copied {
     let value = |name: &[u8]| record.headers.clone().find(|header| header.key == name).and_then(|header| header.value);
     let text = |name: &[u8]| String::from_utf8_lossy(&value(name).unwrap_or_default()).into_owned();
     Copied {
-        key: record.key.as_deref().filter(|_| limits.is_indexed),
         message_id: value(MESSAGE_ID.as_bytes()).filter(|id| !id.is_empty()),
         replaces: rollup(&text(ROLLUP.as_bytes())).filter(|_| limits.is_indexed).unwrap_or_default(),
         ttl: if limits.allows_ttl { ttl(&text(MESSAGE_TTL)).unwrap_or_default() } else { None },
