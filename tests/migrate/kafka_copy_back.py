@@ -115,19 +115,19 @@ def a_share_group_returns_and_configs_follow(kafka: Kafka) -> None:
     move = cut_over(kafka, "jobs")
     old, new = move.old, move.new
     old.set_config("workers", "share.auto.offset.reset", "earliest", "group")
-    assert old.work("workers", "jobs", 9) == list(range(10))
+    old.work("workers", "jobs", range(10))
     move.do("cutover --group workers")
     configs = only_result(new.admin.describe_configs([admin.ConfigResource("group", "workers")]))
     assert configs["share.auto.offset.reset"].value == "earliest"
 
     new.transact("jobs", range(10, 15))
-    # Kafka stores a share group's start with its next acknowledgement, so the last batch may be repeated.
-    assert new.work("workers", "jobs", 14)[-5:] == list(range(10, 15))
+    # Kafka stores a share group's start with its next acknowledgement, so the last batch is repeated.
+    new.work("workers", "jobs", range(15))
     new.write("jobs", range(15, 20))
     new.set_config("jobs", "retention.ms", "-1")
     until("the source has the new retention", lambda: old.get_config("jobs", "retention.ms") == "-1", 120)
     move.do("rollback --topic jobs --group jobs --group workers")
-    assert old.work("workers", "jobs", 19) == list(range(15, 20))
+    old.work("workers", "jobs", range(15, 20))
 
 
 with session():
