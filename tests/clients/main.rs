@@ -8,6 +8,7 @@ mod late_end;
 mod messages;
 mod migrate;
 mod nats;
+mod oauth;
 mod order;
 mod quotas;
 mod redis;

@@ -1,0 +1,37 @@
+//! Runs the scripts of `tests/oauth`. Each starts its own token issuers and clusters on loopback.
+
+use std::process::Command;
+
+use harness::{binary, repository};
+
+use crate::turn;
+
+fn passes(script: &str) {
+    let _turn = turn();
+    let mut command = Command::new(repository().join("tests/oauth/run"));
+    let status = command.arg(script).env("FLOTILLA_BIN", binary()).status().expect("tests/oauth/run starts");
+    assert!(status.success(), "{script}: {status}");
+}
+
+#[test]
+fn every_port_refuses_every_kind_of_bad_token() {
+    passes("bad_tokens");
+}
+
+#[test]
+#[ignore = "test-long: needs java, node and openssl"]
+fn clients_renew_their_tokens_or_are_disconnected() {
+    passes("renewal");
+}
+
+#[test]
+#[ignore = "test-long: needs openssl"]
+fn a_failing_issuer_affects_only_tokens_with_unknown_keys() {
+    passes("outages");
+}
+
+#[test]
+#[ignore = "test-long: needs helm and kubernetes"]
+fn a_pod_authenticates_with_a_projected_token() {
+    passes("service_accounts");
+}
