@@ -304,6 +304,29 @@ def newer_data_is_never_overwritten(flotilla: Flotilla) -> None:
 
 
 @scenario
+def late_entries_arrive_once_and_no_group_is_lost(flotilla: Flotilla) -> None:
+    sides = Sides(flotilla)
+    old, new = sides.old, sides.new
+    for client, name in ((old, "old"), (new, "new")):
+        client.xadd("early", {"v": name})
+        client.set("owner", name)
+    old.xgroup_create("early", "workers", 0)
+    sides.migrate("cutover --stream early --late --strings owner", "--keep-strings", status=1)
+    sides.migrate("cutover --stream early --late")
+    [[_, entries]] = new.xreadgroup("workers", "ann", {"early": ">"})
+    assert [fields[b"v"] for _, fields in entries] == [b"new", b"old"]
+
+    # An entry below the last id of Redis can arrive there only if the stream is replaced.
+    old.xadd("early", {"v": "last"}, "99999999999999-0")
+    old.xgroup_create("early", "forgotten", 0)
+    sides.migrate("cutover --stream early --late")
+    sides.migrate("rollback --stream early", "the group forgotten exists only in Redis", status=1)
+    new.xgroup_create("early", "forgotten", 0)
+    sides.migrate("rollback --stream early")
+    sides.assert_equal("early")
+
+
+@scenario
 def a_reading_user_suffices_and_a_changed_byte_fails_verify(flotilla: Flotilla) -> None:
     sides = Sides(flotilla)
     sides.old.xadd("audit", {"v": "a"}, "1-1")

@@ -33,9 +33,7 @@ use super::{Context, Verb, ledger::Ledger};
 use api::{NO_STREAM, Stream, optional};
 pub use assess::assess;
 use client::Client;
-use messages::Reader;
 
-const CHUNK_BYTES: usize = 1 << 20;
 /// NATS lists each deleted sequence. An old key in a busy bucket can be followed by billions of them.
 const LISTED_DELETIONS_MAX: u64 = 100_000;
 
@@ -45,7 +43,8 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
         let (name, password) = login.user.unwrap_or_else(|| (String::new(), Secret::new("")));
         login.user = Some((format!("{}:{name}", context.vhost), password));
     }
-    let flotilla = Client::new(context.target_addresses().await?, login);
+    let mut flotilla = Client::new(context.target_addresses().await?, login);
+    flotilla.side = Side::Flotilla;
     let source = Client::new(context.source.addresses.clone(), context.source.credentials.clone());
     let nats = Nats { context, source, flotilla, rules: Mutex::default(), in_use: Mutex::default() };
     Box::pin(super::drive(&nats, context, verb)).await
@@ -69,11 +68,7 @@ impl Nats<'_> {
         }
     }
 
-    fn reader<'a>(&'a self, side: Side, stream: &'a str) -> Reader<'a> {
-        Reader { client: self.client(side), side, stream }
-    }
-
-    fn note_rules(&self, side: Side, stream: &Stream) {
+    fn remember_rules(&self, side: Side, stream: &Stream) {
         self.rules.lock().insert((side, stream.name().to_owned()), stream.rules());
     }
 
@@ -90,7 +85,7 @@ impl Nats<'_> {
             config["max_bytes"] = limit.max(mirror.state.bytes).into();
         }
         let updated: Stream = self.flotilla.call(&format!("STREAM.UPDATE.{}", original.name()), &config).await?;
-        self.note_rules(Side::Flotilla, &updated);
+        self.remember_rules(Side::Flotilla, &updated);
         Ok(())
     }
 }
@@ -105,12 +100,14 @@ impl Source for Nats<'_> {
     }
 
     fn interruptions(&self) -> u64 {
-        *self.source.failures.lock()
+        *self.source.failures.lock() as u64
     }
 
     async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
         let streams = self.client(side).streams().await?;
-        streams.iter().for_each(|stream| self.note_rules(side, stream));
+        let names: BTreeSet<_> = streams.iter().map(Stream::name).collect();
+        self.rules.lock().retain(|(owner, name), _| *owner != side || names.contains(name.as_str()));
+        streams.iter().for_each(|stream| self.remember_rules(side, stream));
         let logs = streams.iter().filter(|stream| is_selected(only, stream.name())).map(|stream| Log {
             name: stream.name().to_owned(),
             identity: stream.created.clone(),
@@ -123,10 +120,10 @@ impl Source for Nats<'_> {
 
     /// nats-server can report another creation time after a restart, if the stream was updated since the previous one.
     async fn is_same_log(&self, log: &str) -> Result<bool> {
-        let originals = self.reader(Side::Source, log).read(0..i64::MAX, 1).await?.batches;
+        let originals = self.source.read(log, 0..i64::MAX, 1).await?.batches;
         let Some(first) = originals.first() else { return Ok(false) };
         let offset = first.header().base_offset;
-        let copies = self.reader(Side::Flotilla, log).read(offset..offset + 1, 1).await?.batches;
+        let copies = self.flotilla.read(log, offset..offset + 1, 1).await?.batches;
         let content = |batch: &Batch| (batch.header().base_timestamp, batch.body());
         Ok(copies.first().map(content) == Some(content(first)))
     }
@@ -146,7 +143,7 @@ impl Source for Nats<'_> {
 
     async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
         let streams = join_all(partitions.iter().map(|partition| self.client(side).stream(&partition.log))).await;
-        streams.iter().flatten().for_each(|stream| self.note_rules(side, stream));
+        streams.iter().flatten().for_each(|stream| self.remember_rules(side, stream));
         let bounds = |Stream { state, .. }| Bounds { start: state.start(), stable_end: state.end, end: state.end };
         let outcomes = streams.into_iter().map(|stream| stream.map(bounds).map_err(Fault::Retry));
         partitions.iter().cloned().zip(outcomes).collect()
@@ -156,7 +153,7 @@ impl Source for Nats<'_> {
         let mut outcomes = Outcomes::new();
         let mut bytes = 0;
         for (partition, range) in ranges {
-            let chunk = self.reader(side, &partition.log).read(range.clone(), bytes_max - bytes).await;
+            let chunk = self.client(side).read(&partition.log, range.clone(), bytes_max - bytes).await;
             bytes += chunk.iter().flat_map(|chunk| &chunk.batches).map(|batch| batch.bytes().len()).sum::<usize>();
             outcomes.insert(partition.clone(), chunk);
             if bytes >= bytes_max {
@@ -193,7 +190,7 @@ impl Source for Nats<'_> {
         if state.num_deleted > LISTED_DELETIONS_MAX {
             // Reading the whole stream is worthwhile only if the mirror is known to have too many messages.
             let range = if mirror.messages > state.messages { state.start()..copied.end } else { 0..0 };
-            return self.reader(Side::Source, name).gaps(range).await;
+            return self.source.gaps(name, range).await;
         }
 
         let stream: Stream =

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::migrations::Migration;
+use node_core::migrations::{Migration, RunReport};
 
 use self::client::{Client, Command, retry};
 use self::record::{STREAM, STRINGS, StreamNote, StringsNote};
@@ -35,6 +35,9 @@ use super::source::Side;
 use crate::{credentials, output};
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a command prints, by stream or pattern.
+type Results = BTreeMap<String, String>;
 
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     ensure!(context.vhost == DEFAULT_VHOST, "Redis clients use only the virtual host '/': omit --vhost");
@@ -60,14 +63,14 @@ pub fn sides(migration: &Migration) -> Result<Vec<(String, Side)>> {
 }
 
 fn source(context: &Context) -> Client {
-    let mut client = Client::new("Redis", context.source.addresses.clone(), context.source.credentials.clone());
+    let mut client = Client::new(Side::Source, context.source.addresses.clone(), context.source.credentials.clone());
     client.database.clone_from(&context.source.path);
     client.rate = context.rate;
     client
 }
 
 async fn target(context: &Context) -> Result<Client> {
-    let mut client = Client::new("Flotilla", context.target_addresses().await?, credentials::for_clients());
+    let mut client = Client::new(Side::Flotilla, context.target_addresses().await?, credentials::for_clients());
     let info = client.call(Command::new("INFO")).await?.bytes()?;
     ensure!(String::from_utf8_lossy(&info).contains("flotilla_version"), "the target is not Flotilla: check --target");
     Ok(client)
@@ -76,7 +79,7 @@ async fn target(context: &Context) -> Result<Client> {
 async fn register(context: &Context, run: &Run) -> Result<()> {
     let keys = source(context).keys("*", "stream").await?;
     target(context).await?;
-    record::start(context, &run.only).await?;
+    super::start(context, String::new(), &run.only).await?;
     let count = keys.iter().filter(|key| is_selected(&run.only, &String::from_utf8_lossy(key))).count();
     output::note(format!(
         "Found {}. Redis is copied at the cutover: stop an application, then run `flotilla migrate cutover`.",
@@ -88,20 +91,15 @@ async fn register(context: &Context, run: &Run) -> Result<()> {
 async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) -> Result<()> {
     ensure!(set.groups.is_empty(), "a Redis stream moves with all its groups: omit --group");
     ensure!(!set.topics.is_empty() || !set.strings.is_empty(), "name what moves with --stream or --strings");
-    let ledger = record::start(context, &[]).await?;
-    let migration = ledger.record();
+    let ledger = super::start(context, String::new(), &[]).await?;
     let flotilla = retry(set.timeout, async || target(context).await).await?;
     let (origin, destination) = match to {
         Side::Flotilla => (source(context), flotilla),
         Side::Source => (flotilla, source(context)),
     };
     let active = destination.name;
-    let decision =
-        Box::pin(Switch { origin, destination, to, set, migration: &migration }.run(checks_way_back)).await?;
-
-    let problems = other_problems(&migration, &decision.results);
-    record::save(&ledger, decision.notes, problems).await?;
-    print(context, &decision.results)?;
+    let results = Box::pin(Switch { origin, destination, set, ledger: &ledger }.run(checks_way_back)).await?;
+    print(context, &results)?;
     output::note(format!("Start the application with the address of {active}."));
     Ok(())
 }
@@ -114,7 +112,7 @@ async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
 
     let mut redis = source(context);
     let mut flotilla = target(context).await?;
-    let mut results = BTreeMap::new();
+    let mut results = Results::new();
     let mut found = Vec::new();
     for (key, note) in &streams {
         let mut copy = match note.side {
@@ -129,9 +127,10 @@ async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
     }
     print(context, &results)?;
 
-    let problems = [other_problems(&migration, &results), found.clone()].concat();
-    if problems != migration.report.problems {
-        record::save(&Ledger::new(&context.admin, &migration.name).await?, Vec::new(), problems).await?;
+    let mut report = report_without(&migration, &results);
+    report.problems.extend_from_slice(&found);
+    if report.problems != migration.report.problems {
+        Ledger::new(&context.admin, &migration.name).await?.report(Vec::new(), Some(report)).await?;
     }
     ensure!(found.is_empty(), "{} failed the verification", output::counted(found.len() as u64, "stream"));
     Ok(())
@@ -153,13 +152,14 @@ async fn verify_stream(copy: &mut StreamCopy<'_>, note: StreamNote) -> Result<St
     Ok(format!("equal entries {}, deleted in {} {}", difference.equal, copy.origin.name, difference.surplus.len()))
 }
 
-/// The recorded problems that concern none of the objects in `results`.
-fn other_problems(migration: &Migration, results: &BTreeMap<String, String>) -> Vec<String> {
+/// The report that health shows, without the problems of the objects in `results`.
+fn report_without(migration: &Migration, results: &Results) -> RunReport {
     let is_other = |problem: &&String| !results.keys().any(|name| problem.starts_with(&format!("{name}: ")));
-    migration.report.problems.iter().filter(is_other).cloned().collect()
+    let problems = migration.report.problems.iter().filter(is_other).cloned().collect();
+    RunReport { problems, ..RunReport::default() }
 }
 
-fn print(context: &Context, results: &BTreeMap<String, String>) -> Result<()> {
+fn print(context: &Context, results: &Results) -> Result<()> {
     output::print(context.format, results, |results| {
         results.iter().map(|(name, result)| [name.as_str(), ": ", result, "\n"].concat()).collect()
     })

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 use wire::nats::{Message, Reply, is_word, next_reply};
 
 use crate::client::Credentials;
+use crate::migrate::source::Side;
 
 const CONNECTIONS_MAX: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,10 +28,12 @@ const RESPONSE_BYTES_MAX: usize = 96 << 20;
 const READ_BYTES: usize = 64 << 10;
 
 pub struct Client {
-    addresses: Mutex<Vec<String>>,
+    /// [`Side::Flotilla`] refuses any other server, so that a wrong address cannot change the source.
+    pub side: Side,
+    addresses: Vec<String>,
     credentials: Credentials,
-    /// The number of calls that have lost their connection.
-    pub failures: Mutex<u64>,
+    /// The number of calls that have lost their connection. Each of them makes the next address the first choice.
+    pub failures: Mutex<usize>,
     idle: Mutex<Vec<(Instant, Connection)>>,
     permits: Semaphore,
 }
@@ -39,16 +42,10 @@ impl Client {
     /// `addresses` must not be empty. A password without a user name is sent as a token.
     pub fn new(addresses: Vec<String>, credentials: Credentials) -> Self {
         let permits = Semaphore::new(CONNECTIONS_MAX);
-        Self {
-            addresses: Mutex::new(addresses),
-            credentials,
-            failures: Mutex::default(),
-            idle: Mutex::default(),
-            permits,
-        }
+        Self { side: Side::Source, addresses, credentials, failures: Mutex::default(), idle: Mutex::default(), permits }
     }
 
-    /// What the server says about itself in its line INFO.
+    /// What the server says about itself in its greeting.
     pub async fn server_info(&self) -> Result<Value> {
         if let Some((_, connection)) = self.idle.lock().last() {
             return Ok(connection.info.clone());
@@ -71,16 +68,15 @@ impl Client {
         } else {
             *self.failures.lock() += 1;
             self.idle.lock().clear();
-            self.addresses.lock().rotate_left(1);
         }
         responses
     }
 
     async fn connect(&self) -> Result<Connection> {
-        let addresses = self.addresses.lock().clone();
+        let (tried, untried) = self.addresses.split_at(*self.failures.lock() % self.addresses.len());
         let mut failures = Vec::new();
-        for address in addresses {
-            match timeout(CONNECT_TIMEOUT, Box::pin(Connection::open(&address, &self.credentials))).await {
+        for address in untried.iter().chain(tried) {
+            match timeout(CONNECT_TIMEOUT, Box::pin(Connection::open(address, &self.credentials, self.side))).await {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) => failures.push(format!("{address}: {error:#}")),
                 Err(_) => failures.push(format!("{address}: no response within {CONNECT_TIMEOUT:?}")),
@@ -100,7 +96,7 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open(address: &str, credentials: &Credentials) -> Result<Self> {
+    async fn open(address: &str, credentials: &Credentials, side: Side) -> Result<Self> {
         let stream = TcpNet.connect(address).await?;
         let inbox = format!("_INBOX.{:032x}.", rand::random::<u128>());
         let mut connection = Self { stream, input: BytesMut::new(), info: Value::Null, inbox, requests_sent: 0 };
@@ -109,6 +105,8 @@ impl Connection {
             _ => bail!("the server sent no NATS greeting"),
         });
         connection.info = greeting.await?;
+        let is_flotilla = connection.info["server_id"].as_str().is_some_and(|id| id.starts_with("flotilla"));
+        ensure!(is_flotilla || side == Side::Source, "the target is not Flotilla: check --target");
 
         if let Some(tls) = &credentials.tls {
             connection.input.clear();

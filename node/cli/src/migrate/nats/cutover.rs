@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 use wire::kafka::batch::Record;
 use wire::nats::{Headers, Message};
 
+use super::Nats;
 use super::api::{Consumer, Stream, decode};
-use super::{CHUNK_BYTES, Nats};
-use crate::migrate::source::Side;
 use crate::output::{counted, warn};
 use crate::{post, segment};
 
@@ -55,11 +54,11 @@ impl Nats<'_> {
         let path = format!("/v1/cursors/{log}/{cursor}/seek?vhost={vhost}");
         let moved: Value = post(&self.context.admin, &path, &json!({"to": {"offset": position}})).await?.json()?;
         let placed = moved["offset"].as_i64().context("the response has no offset")?;
-        let skipped = self.reader(Side::Flotilla, name).read(position..placed, 1).await?;
+        let skipped = self.flotilla.read(name, position..placed, 1).await?;
         ensure!(skipped.batches.is_empty(), "it was placed after sequence {placed} instead of {position}");
 
-        let copies = format!("CONSUMER.INFO.{name}.{}", original.name);
-        let unread = self.flotilla.call::<Consumer>(&copies, &json!({})).await?.num_pending;
+        let operation = format!("CONSUMER.INFO.{name}.{}", original.name);
+        let unread = self.flotilla.call::<Consumer>(&operation, &json!({})).await?.num_pending;
         let group = format!("{name}/{}", original.name);
         if unread > original.num_pending {
             let repeated = counted(unread - original.num_pending, "message");
@@ -79,17 +78,14 @@ impl Nats<'_> {
         ensure!(from >= end || stream.config["no_ack"] != true, "the stream confirms no publish: {remedy}");
 
         let mut count = 0;
-        let mut next = from;
-        while next < end {
-            let chunk = self.reader(Side::Source, name).read(next..end, CHUNK_BYTES).await?;
-            ensure!(chunk.next > next, "the stream {name} ends before sequence {end}");
-            for batch in &chunk.batches {
+        let mut unread = from..end;
+        while !unread.is_empty() {
+            for batch in self.source.take(name, &mut unread).await?.batches {
                 for record in batch.records(BATCH_BYTES_MAX)? {
                     self.publish(name, record?).await?;
                     count += 1;
                 }
             }
-            next = chunk.next;
         }
         Ok(count)
     }
@@ -101,7 +97,7 @@ impl Nats<'_> {
         if !record.headers.names().any(|name| name == MESSAGE_ID.as_bytes()) {
             headers = headers.with(MESSAGE_ID, format!("flotilla-late-{sequence}-{}", record.timestamp_ms));
         }
-        // The source has already judged the publisher's conditions.
+        // The source has already checked the publisher's conditions.
         let is_condition = |name: &[u8]| name.starts_with(b"Nats-Expected-") || name.starts_with(b"Nats-Batch-");
         for header in record.headers.filter(|header| !is_condition(&header.key)) {
             headers = headers.with(header.key, header.value.unwrap_or_default());

@@ -17,6 +17,7 @@ use super::api::{NO_MESSAGE, decode, optional};
 use super::client::Client;
 use crate::migrate::source::{Chunk, Fault, Side};
 
+const CHUNK_BYTES: usize = 1 << 20;
 /// The most requests in flight.
 const WINDOW_MAX: usize = 64;
 /// Bounds the duration of one read, even if gaps keep the window small.
@@ -71,17 +72,11 @@ impl Stored {
     }
 }
 
-pub struct Reader<'a> {
-    pub client: &'a Client,
-    pub side: Side,
-    pub stream: &'a str,
-}
-
-impl Reader<'_> {
+impl Client {
     /// Reads from the start of `range`, and stops at its end or after about `bytes_max`.
-    pub async fn read(&self, range: Range<i64>, bytes_max: usize) -> Result<Chunk, Fault> {
+    pub async fn read(&self, stream: &str, range: Range<i64>, bytes_max: usize) -> Result<Chunk, Fault> {
         // Beyond the end, "no message" would not mean that the message is deleted.
-        let state = self.client.stream(self.stream).await?.state;
+        let state = self.stream(stream).await?.state;
         let end = range.end.min(state.end);
         let mut chunk = Chunk { batches: Vec::new(), next: range.start };
         let mut bytes_left = bytes_max.max(1);
@@ -91,7 +86,7 @@ impl Reader<'_> {
                 break;
             }
             let earlier = chunk.batches.len();
-            match self.extend(&mut chunk, window, end).await {
+            match self.extend(stream, &mut chunk, window, end).await {
                 Ok(()) => {}
                 Err(fault) if chunk.next == range.start => return Err(fault),
                 Err(_) => break,
@@ -103,15 +98,15 @@ impl Reader<'_> {
             window = (2 * sizes.len()).min(bytes_left / sizes.max().unwrap_or(1)).clamp(1, WINDOW_MAX);
         }
         if self.side == Side::Source && state.num_deleted == 0 {
-            self.check_complete(&chunk, range.start.max(state.start())).await?;
+            self.check_complete(stream, &chunk, range.start.max(state.start())).await?;
         }
         Ok(chunk)
     }
 
     /// nats-server skips a message that it cannot read. Among deletions, only the cutover's count shows that.
-    async fn check_complete(&self, chunk: &Chunk, from: i64) -> Result<(), Fault> {
+    async fn check_complete(&self, stream: &str, chunk: &Chunk, from: i64) -> Result<(), Fault> {
         let Some(offset) = gaps_in(chunk, from).first().map(|gap| gap.start) else { return Ok(()) };
-        let state = self.client.stream(self.stream).await?.state;
+        let state = self.stream(stream).await?.state;
         if state.num_deleted > 0 || offset < state.start() {
             return Ok(());
         }
@@ -119,20 +114,20 @@ impl Reader<'_> {
     }
 
     /// Asks for the next message from each of `window` offsets, and adds those below `end` to the chunk.
-    async fn extend(&self, chunk: &mut Chunk, window: usize, end: i64) -> Result<(), Fault> {
+    async fn extend(&self, stream: &str, chunk: &mut Chunk, window: usize, end: i64) -> Result<(), Fault> {
         let offsets = (chunk.next..end).take(window);
-        let subject = format!("$JS.API.STREAM.MSG.GET.{}", self.stream);
+        let subject = format!("$JS.API.STREAM.MSG.GET.{stream}");
         let body = |offset: i64| json!({"seq": offset + 1, "next_by_subj": ">"}).to_string();
         let bodies: Vec<String> = offsets.clone().map(body).collect();
         let request = Message { subject: &subject, ..Message::default() };
         let requests: Vec<_> = bodies.iter().map(|body| Message { payload: body.as_bytes(), ..request }).collect();
 
-        for (offset, response) in offsets.zip(self.client.pipeline(&requests).await?) {
+        for (offset, response) in offsets.zip(self.pipeline(&requests).await?) {
             if offset < chunk.next {
                 continue;
             }
             let Some(Found { message }) = optional(decode(&response), NO_MESSAGE)? else {
-                self.check_empty(offset..end).await?;
+                self.check_empty(stream, offset..end).await?;
                 chunk.next = end;
                 break;
             };
@@ -149,8 +144,8 @@ impl Reader<'_> {
     }
 
     /// nats-server also answers "no message" if it cannot read one, so the last message must not be in `range`.
-    async fn check_empty(&self, range: Range<i64>) -> Result<()> {
-        let last = self.client.call(&format!("STREAM.MSG.GET.{}", self.stream), &json!({"last_by_subj": ">"})).await;
+    async fn check_empty(&self, stream: &str, range: Range<i64>) -> Result<()> {
+        let last = self.call(&format!("STREAM.MSG.GET.{stream}"), &json!({"last_by_subj": ">"})).await;
         let last = optional::<Found>(last, NO_MESSAGE).context("cannot read the last message")?;
         ensure!(
             last.is_none_or(|last| last.message.seq <= range.start || last.message.seq > range.end),
@@ -160,15 +155,20 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Reads the next chunk of a range that must exist, and removes it from `range`.
+    pub async fn take(&self, stream: &str, range: &mut Range<i64>) -> Result<Chunk> {
+        let chunk = self.read(stream, range.clone(), CHUNK_BYTES).await?;
+        ensure!(chunk.next > range.start, "the stream {stream} ends before sequence {}", range.end);
+        range.start = chunk.next;
+        Ok(chunk)
+    }
+
     /// Finds the gaps in `range` by reading all of its messages.
-    pub async fn gaps(&self, range: Range<i64>) -> Result<Vec<Range<i64>>> {
+    pub async fn gaps(&self, stream: &str, mut range: Range<i64>) -> Result<Vec<Range<i64>>> {
         let mut gaps = Vec::new();
-        let mut next = range.start;
-        while next < range.end {
-            let chunk = self.read(next..range.end, super::CHUNK_BYTES).await?;
-            ensure!(chunk.next > next, "the stream {} ends before sequence {}", self.stream, range.end);
-            gaps.extend(gaps_in(&chunk, next));
-            next = chunk.next;
+        while !range.is_empty() {
+            let from = range.start;
+            gaps.extend(gaps_in(&self.take(stream, &mut range).await?, from));
         }
         Ok(gaps)
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use bytes::{Bytes, BytesMut};
 use node_core::seams::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,6 +13,7 @@ use wire::resp::{Value, ValueDecoder, put_array, put_bulk, shown};
 
 use super::replies::ValueExt;
 use crate::client::Credentials;
+use crate::migrate::source::Side;
 
 /// The most commands in one pipeline, and the most rows in one reply.
 pub const PAGE: usize = 1_000;
@@ -30,8 +31,14 @@ const TRANSIENT_ERRORS: [&str; 5] =
 #[error("{0}")]
 struct Transient(String);
 
+/// `reply` is the server's error, and `message` what the operator is told.
+fn rejection(reply: &str, message: String) -> anyhow::Error {
+    let is_transient = TRANSIENT_ERRORS.iter().any(|start| reply.starts_with(start));
+    if is_transient { Transient(message).into() } else { anyhow!(message) }
+}
+
 /// Repeats a step after [`Transient`] failures, until `limit` has passed since the first of them.
-pub async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let mut first_failure = None;
     loop {
         match Box::pin(step()).await {
@@ -46,7 +53,6 @@ pub async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> anyhow::Re
     }
 }
 
-#[derive(Clone)]
 pub struct Command(Vec<Bytes>);
 
 impl Command {
@@ -71,6 +77,7 @@ impl Command {
 }
 
 pub struct Client {
+    pub side: Side,
     /// `Redis` or `Flotilla`.
     pub name: &'static str,
     /// Empty for database 0.
@@ -83,16 +90,17 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(name: &'static str, addresses: Vec<String>, credentials: Credentials) -> Self {
-        Self { name, database: String::new(), rate: None, addresses, credentials, stream: None }
+    pub fn new(side: Side, addresses: Vec<String>, credentials: Credentials) -> Self {
+        let name = if side == Side::Source { "Redis" } else { "Flotilla" };
+        Self { side, name, database: String::new(), rate: None, addresses, credentials, stream: None }
     }
 
-    pub async fn call(&mut self, command: Command) -> anyhow::Result<Value> {
+    pub async fn call(&mut self, command: Command) -> Result<Value> {
         self.pipeline(&[command]).await?.pop().context("the reply is missing")
     }
 
     /// Fails if any reply is an error. Later commands may have run nevertheless.
-    pub async fn pipeline(&mut self, commands: &[Command]) -> anyhow::Result<Vec<Value>> {
+    pub async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Value>> {
         let mut replies = Vec::new();
         for page in commands.chunks(PAGE) {
             let mut stream = match self.stream.take() {
@@ -101,9 +109,7 @@ impl Client {
             };
             for (command, reply) in page.iter().zip(self.exchange(&mut stream, page).await?) {
                 if let Value::Error(error) = reply {
-                    let message = format!("{} rejected {}: {error}", self.name, command.summary());
-                    let is_transient = TRANSIENT_ERRORS.iter().any(|start| error.starts_with(start));
-                    return Err(if is_transient { Transient(message).into() } else { anyhow!(message) });
+                    return Err(rejection(&error, format!("{} rejected {}: {error}", self.name, command.summary())));
                 }
                 replies.push(reply);
             }
@@ -113,7 +119,7 @@ impl Client {
     }
 
     /// Queues the commands after MULTI, which checks their permissions. `ending` is EXEC or DISCARD.
-    pub async fn transaction(&mut self, commands: &[Command], ending: &'static str) -> anyhow::Result<()> {
+    pub async fn transaction(&mut self, commands: &[Command], ending: &'static str) -> Result<()> {
         // The commands would run at once behind a rejected MULTI, so its reply must come first.
         self.call(Command::new("MULTI")).await?;
         self.pipeline(commands).await?;
@@ -121,7 +127,7 @@ impl Client {
     }
 
     /// The keys of one type that match the pattern.
-    pub async fn keys(&mut self, pattern: &str, kind: &str) -> anyhow::Result<BTreeSet<Bytes>> {
+    pub async fn keys(&mut self, pattern: &str, kind: &str) -> Result<BTreeSet<Bytes>> {
         let mut keys = BTreeSet::new();
         let mut cursor = Bytes::from("0");
         loop {
@@ -135,7 +141,7 @@ impl Client {
         }
     }
 
-    async fn connect(&mut self) -> anyhow::Result<Stream> {
+    async fn connect(&mut self) -> Result<Stream> {
         let mut failures = Vec::new();
         for address in self.addresses.clone() {
             self.addresses.rotate_left(1);
@@ -148,13 +154,13 @@ impl Client {
         Err(Transient(format!("cannot connect to {} at {}", self.name, failures.join("; "))).into())
     }
 
-    async fn log_in(&mut self, mut stream: Stream) -> anyhow::Result<Stream> {
+    async fn log_in(&mut self, mut stream: Stream) -> Result<Stream> {
         if let Some((user, password)) = &self.credentials.user {
             let auth = Command::new("AUTH").arg(if user.is_empty() { "default" } else { user }).arg(password.text());
             if let [Value::Error(error)] = &self.exchange(&mut stream, &[auth]).await?[..] {
                 // The server's text may repeat the arguments.
                 let message = format!("{} rejected the login: check the user and the password", self.name);
-                return Err(if error.starts_with("TRYAGAIN") { Transient(message).into() } else { anyhow!(message) });
+                return Err(rejection(error, message));
             }
         }
         if !self.database.is_empty() {
@@ -166,7 +172,7 @@ impl Client {
         Ok(stream)
     }
 
-    async fn exchange(&mut self, stream: &mut Stream, commands: &[Command]) -> anyhow::Result<Vec<Value>> {
+    async fn exchange(&mut self, stream: &mut Stream, commands: &[Command]) -> Result<Vec<Value>> {
         let name = self.name;
         let lost = |error: std::io::Error| Transient(format!("the connection to {name} failed: {error}"));
         let silent = |_| Transient(format!("{name} did not respond within {SILENCE_TIMEOUT:?}"));
@@ -196,7 +202,7 @@ impl Client {
             }
         }
 
-        if let Some(rate) = self.rate.filter(|rate| *rate > 0) {
+        if let Some(rate) = self.rate {
             sleep_until(began + Duration::from_secs_f64(received as f64 / rate as f64)).await;
         }
         Ok(replies)

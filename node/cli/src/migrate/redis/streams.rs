@@ -3,28 +3,19 @@
 //! Every attempt starts by comparing both sides, so it continues an interrupted copy. Invariant: an entry at the
 //! destination is deleted only if the origin has it, or had it and has deleted it.
 
-use std::collections::BTreeSet;
-
-use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
+use anyhow::{Context, Result, bail, ensure};
 use model::stream::Id;
 use wire::resp::{Value, shown};
 
 use super::client::{Client, Command, PAGE};
 use super::read::{Entries, GroupInfo, StreamInfo, consumers, describe, pending};
 use super::replies::ValueExt;
+use crate::migrate::source::Side;
 use crate::output::warn;
 
 pub const ENTRY_BYTES_MAX: usize = 16 << 20;
 /// Only a group can create a stream without an entry.
 const TEMPORARY_GROUP: &str = "flotilla-migrate-temporary";
-
-/// Whose state wins if both sides have changed it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Keep {
-    Origin,
-    Destination,
-}
 
 /// How the entries of the two sides differ.
 #[derive(Default)]
@@ -52,14 +43,6 @@ impl Difference {
 pub struct BothWritten {
     pub side: &'static str,
     pub id: Id,
-}
-
-/// The steps that make the destination equal to the origin.
-pub struct Plan {
-    /// The destination's last id. `None` if the stream must be deleted first, since XADD only appends.
-    append_after: Option<Id>,
-    surplus: Vec<Id>,
-    kept_groups: BTreeSet<Bytes>,
 }
 
 pub struct StreamCopy<'a> {
@@ -90,79 +73,88 @@ impl StreamCopy<'_> {
         Ok(difference)
     }
 
-    /// Changes nothing, and fails if the copy would undo the work of a client at the destination.
-    pub async fn plan(&mut self, stream: &StreamInfo, known: Id, keep: Option<Keep>) -> Result<Plan> {
+    /// Copies the stream, and reads the copy back. Fails before any change if that would undo the work of a client at
+    /// the destination. `keep` is the side whose positions win a conflict.
+    pub async fn run(&mut self, stream: &StreamInfo, known: Id, keep: Option<Side>) -> Result<()> {
         let side = self.destination.name;
         let existing = describe(self.destination, self.key).await?.unwrap_or_default();
         let difference = self.compare().await?;
         if let Some(id) = difference.foreign(stream.last, existing.last, known) {
-            return Err(BothWritten { side, id }.into());
+            bail!(BothWritten { side, id });
         }
-
-        let mut kept_groups = BTreeSet::new();
-        for (name, group) in &existing.groups {
-            if stream.groups.get(name).is_some_and(|original| original.position < group.position) {
-                let conflict = || format!("the group {} has read further in {side}: use --keep-positions", shown(name));
-                if keep.with_context(conflict)? == Keep::Destination {
-                    kept_groups.insert(name.clone());
-                }
-            }
-        }
-
         let has_hole = difference.missing.is_some_and(|id| id <= existing.last);
         let can_append = !has_hole && difference.changed.is_empty() && existing.last <= stream.last;
-        ensure!(
-            can_append || kept_groups.is_empty(),
-            "the positions in {side} could skip entries that {side} does not have yet: keep those of the other side"
-        );
-        Ok(Plan { append_after: can_append.then_some(existing.last), surplus: difference.surplus, kept_groups })
-    }
 
-    /// Copies the stream, and reads the copy back.
-    pub async fn apply(&mut self, stream: &StreamInfo, plan: Plan) -> Result<()> {
-        self.copy_entries(stream, &plan).await?;
+        let mut groups = Vec::new();
+        for (name, group) in &stream.groups {
+            let is_ahead = existing.groups.get(name).is_some_and(|copied| copied.position > group.position);
+            if !is_ahead || keep == Some(self.origin.side) {
+                groups.push((&name[..], group));
+                continue;
+            }
+            ensure!(keep.is_some(), "the group {} has read further in {side}: use --keep-positions", shown(name));
+            ensure!(
+                can_append,
+                "the positions in {side} could skip entries that {side} does not have yet: keep those of the other side"
+            );
+        }
+        let extra_groups = existing.groups.keys().filter(|name| !stream.groups.contains_key(*name));
+        for name in extra_groups.filter(|name| **name != TEMPORARY_GROUP) {
+            let problem = format!("the group {} exists only in {side}", shown(name));
+            ensure!(can_append, "{problem}, where the stream must be replaced: destroy it, or create it on both sides");
+            warn(format!("{}: {problem}", self.key));
+        }
+
+        if can_append {
+            self.delete_entries(stream, &difference.surplus).await?;
+        } else {
+            self.destination.call(Command::new("DEL").arg(self.key)).await?;
+        }
+        self.copy_entries(stream, if can_append { existing.last } else { Id::ZERO }).await?;
         let copy = self.copy_counters(stream).await?;
-        let groups: Vec<_> = stream.groups.iter().filter(|(name, _)| !plan.kept_groups.contains(*name)).collect();
         for (name, group) in &groups {
             self.copy_group(name, group, &copy).await?;
         }
-
-        let Difference { missing, surplus, changed, .. } = self.compare().await?;
-        if let Some(id) = missing.iter().chain(&surplus).chain(&changed).next() {
-            anyhow::bail!("the entry {id} differs after the copy: stop the clients on both sides, and try again");
-        }
-        let copy = describe(self.destination, self.key).await?.context("the copy was deleted: try again")?;
-        ensure!(copy.last == stream.last, "the last id differs after the copy: stop the clients, and try again");
-        for (name, group) in groups {
-            let is_placed = copy.groups.get(name).is_some_and(|copied| copied.position == group.position);
-            let is_equal = is_placed && self.has_same_pending(name).await?;
-            ensure!(is_equal, "the group {} differs after the copy: stop its workers, and try again", shown(name));
-        }
-        for name in copy.groups.keys().filter(|name| !stream.groups.contains_key(*name)) {
-            warn(format!("{}: the group {} exists only in {}", self.key, shown(name), self.destination.name));
-        }
+        self.check_copy(stream, &groups).await?;
 
         let expiry = match self.origin.call(Command::new("PTTL").arg(self.key)).await?.integer()? {
             -1 => Command::new("PERSIST").arg(self.key),
             ttl_ms @ 0.. => Command::new("PEXPIRE").arg(self.key).text(ttl_ms.max(1)),
-            _ => anyhow::bail!("the stream expired or was deleted during the copy"),
+            _ => bail!("the stream expired or was deleted during the copy"),
         };
         self.destination.call(expiry).await.map(drop)
     }
 
-    async fn copy_entries(&mut self, stream: &StreamInfo, plan: &Plan) -> Result<()> {
-        let key = self.key;
-        if plan.append_after.is_none() {
-            self.destination.call(Command::new("DEL").arg(key)).await?;
-        } else if !plan.surplus.is_empty() {
-            let first = stream.first.unwrap_or(Id::MAX);
-            self.destination.call(Command::new("XTRIM").arg(key).arg("MINID").text(first)).await?;
-            for ids in plan.surplus[plan.surplus.partition_point(|id| *id < first)..].chunks(PAGE) {
-                self.destination.call(ids.iter().fold(Command::new("XDEL").arg(key), Command::text)).await?;
-            }
+    async fn check_copy(&mut self, stream: &StreamInfo, groups: &[(&[u8], &GroupInfo)]) -> Result<()> {
+        let Difference { missing, surplus, changed, .. } = self.compare().await?;
+        if let Some(id) = missing.iter().chain(&surplus).chain(&changed).next() {
+            bail!("the entry {id} differs after the copy: stop the clients on both sides, and try again");
         }
+        let copy = describe(self.destination, self.key).await?.context("the copy was deleted: try again")?;
+        ensure!(copy.last == stream.last, "the last id differs after the copy: stop the clients, and try again");
+        for &(name, group) in groups {
+            let is_placed = copy.groups.get(name).is_some_and(|copied| copied.position == group.position);
+            let is_equal = is_placed && self.has_same_pending(name).await?;
+            ensure!(is_equal, "the group {} differs after the copy: stop its workers, and try again", shown(name));
+        }
+        Ok(())
+    }
 
-        let mut entries = Entries::after(key, plan.append_after.unwrap_or_default());
+    async fn delete_entries(&mut self, stream: &StreamInfo, ids: &[Id]) -> Result<()> {
+        let first = stream.first.unwrap_or(Id::MAX);
+        let (trimmed, deleted) = ids.split_at(ids.partition_point(|id| *id < first));
+        if !trimmed.is_empty() {
+            self.destination.call(Command::new("XTRIM").arg(self.key).arg("MINID").text(first)).await?;
+        }
+        for ids in deleted.chunks(PAGE) {
+            self.destination.call(ids.iter().fold(Command::new("XDEL").arg(self.key), Command::text)).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_entries(&mut self, stream: &StreamInfo, after: Id) -> Result<()> {
+        let key = self.key;
+        let mut entries = Entries::after(key, after);
         while entries.peek(self.origin).await?.is_some_and(|id| id <= stream.last) {
             let mut commands = Vec::new();
             for entry in entries.page(self.origin).await? {
@@ -243,6 +235,16 @@ impl StreamCopy<'_> {
             warn(format!("{}: group {}: pending ids of deleted entries not copied: {count}", self.key, shown(group)));
         }
         Ok(are_deleted && copies.is_empty())
+    }
+
+    /// Creates missing groups at the start of the stream. A worker might create its group at the end, and skip entries.
+    pub async fn create_groups(&mut self, stream: &StreamInfo) -> Result<()> {
+        let existing = describe(self.destination, self.key).await?.unwrap_or_default();
+        for name in stream.groups.keys().filter(|name| !existing.groups.contains_key(*name)) {
+            self.destination.call(Command::new("XGROUP CREATE").arg(self.key).arg(name).arg("0")).await?;
+            warn(format!("{}: the group {} starts again at the first entry", self.key, shown(name)));
+        }
+        Ok(())
     }
 
     /// Appends the origin's entries after `known` with new ids, unless the destination has them. Advances `known`.

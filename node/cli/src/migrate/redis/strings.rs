@@ -16,7 +16,7 @@ use wire::resp::{Value, shown};
 
 use super::client::{Client, Command, PAGE};
 use super::replies::ValueExt;
-use super::streams::Keep;
+use crate::migrate::source::Side;
 
 pub type Strings = BTreeMap<Bytes, StringValue>;
 
@@ -83,7 +83,7 @@ pub async fn copy(
     destination: &mut Client,
     pattern: &str,
     left: Fingerprint,
-    keep: Option<Keep>,
+    keep: Option<Side>,
 ) -> Result<Strings> {
     let side = destination.name;
     let originals = read(origin, pattern).await?;
@@ -92,18 +92,18 @@ pub async fn copy(
 
     let mut replacements = Vec::new();
     for (key, string) in &existing {
-        let is_outdated = keep == Some(Keep::Origin) || left.part_for(string) == current.part_for(string);
+        let is_outdated = keep == Some(origin.side) || left.part_for(string) == current.part_for(string);
         match originals.get(key) {
             Some(original) if original.value == string.value => {}
             Some(original) if is_outdated => replacements.push(original.set(key)),
             None if is_outdated => replacements.push(Command::new("DEL").arg(key)),
-            _ if keep == Some(Keep::Destination) => {}
+            _ if keep == Some(destination.side) => {}
             None if string.expires.is_some() => {}
             _ => bail!("the string {} may be newer in {side}: choose a side with --keep-strings", shown(key)),
         }
     }
     if !replacements.is_empty() {
-        // After half of the replacements, the fingerprint would no longer vouch for the other half.
+        // After half of the replacements, the fingerprint could no longer show that the rest is outdated.
         destination.transaction(&replacements, "EXEC").await?;
     }
 
@@ -119,7 +119,7 @@ pub async fn copy(
     let copies = read(destination, pattern).await?;
     let originals = read(origin, pattern).await?;
     for (key, original) in &originals {
-        let is_kept = keep == Some(Keep::Destination) && existing.contains_key(key);
+        let is_kept = keep == Some(destination.side) && existing.contains_key(key);
         let is_equal = copies.get(key).is_some_and(|copy| copy.value == original.value);
         ensure!(is_kept || is_equal, "the string {} differs after the copy: stop its clients", shown(key));
     }
