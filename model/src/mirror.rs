@@ -24,13 +24,11 @@ pub struct Mirror {
     pub phase: MirrorPhase,
     /// The records below this offset were compared with the source.
     pub verified: i64,
-    /// The end of the log at its latest cutover. `None` if the log was never writable.
+    /// The end of the log at its cutover. `None` if the log was never writable.
     pub opened_at: Option<i64>,
     /// The source has the records below this offset. `None` without a copy back.
     pub copied_back: Option<i64>,
-    /// A lower bound on the writes of clients that were rejected in this phase.
-    pub refused_writes: u64,
-    /// The time of the last counted write, in ms since 1970.
+    /// When the log last rejected a client's write in this phase, in ms since 1970.
     pub refused_at_ms: Option<i64>,
 }
 
@@ -81,8 +79,6 @@ pub enum MirrorChange {
     CopiedBack(i64),
     /// Rejects all further records.
     Freeze,
-    /// Makes a frozen log a mirror again, if it ends at `end` and all its records were copied back.
-    Resume { end: i64 },
     /// Lets clients write, and ends all holds.
     Release,
 }
@@ -100,8 +96,6 @@ pub enum MirrorRefusal {
     WrongPhase(MirrorPhase),
     #[error("the log ends at offset {end}, which is not what this step expects")]
     WrongEnd { end: i64 },
-    #[error("the records from offset {from} on have not been copied back to the source")]
-    NotCopiedBack { from: i64 },
     #[error("the batch or range at offset {offset} is out of order, or does not fit this kind of log")]
     Misplaced { offset: i64 },
     #[error("the stream has reached its memory limit for keys and deleted messages: purge it at the source")]

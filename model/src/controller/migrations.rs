@@ -12,17 +12,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::TopicId;
+use crate::mirror::MirrorPhase;
 pub use change::{CheckedTopic, MigrationChange, MigrationCommand, NoteChange};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
     pub name: String,
     pub source: MigrationSource,
-    /// The cluster in which the migration began. A restored cluster has another id.
-    pub cluster_id: String,
     /// Each start of `flotilla migrate run` raises the epoch, which fences the previous run.
     pub epoch: u64,
-    pub started_ms: i64,
     /// By the topic's name in this cluster.
     pub topics: Arc<BTreeMap<String, MigratedTopic>>,
     /// A consumer group without an entry is active at the source.
@@ -62,8 +60,6 @@ pub enum Side {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigratedTopic {
     pub id: TopicId,
-    /// Distinguishes the source's log from a later log with the same name.
-    pub identity: String,
     pub side: Side,
     /// The epoch of the last decision about this topic.
     pub epoch: u64,
@@ -96,16 +92,25 @@ impl Migration {
 }
 
 impl Side {
-    /// Whether a topic may go from this side to `next`. Every way back to the source passes `Returned`.
+    /// Whether a topic may go from this side to `next`. A topic that was cut over never becomes a mirror again.
     pub fn leads_to(self, next: Self) -> bool {
-        self == next
-            || match next {
-                Self::Source => self == Self::Returned,
-                Self::Flotilla => self != Self::Released,
-                Self::Returning => matches!(self, Self::Flotilla | Self::Returned),
-                Self::Returned => self == Self::Returning,
-                Self::Released => true,
-            }
+        match (self, next) {
+            (Self::Source | Self::Returning, Self::Flotilla)
+            | (Self::Flotilla, Self::Returning)
+            | (Self::Returning, Self::Returned)
+            | (_, Self::Released) => true,
+            _ => self == next,
+        }
+    }
+
+    /// The phase that the partitions of a topic on this side must reach.
+    pub fn phase(self) -> MirrorPhase {
+        match self {
+            Self::Source => MirrorPhase::Copying,
+            Self::Flotilla => MirrorPhase::Open,
+            Self::Returning | Self::Returned => MirrorPhase::Frozen,
+            Self::Released => MirrorPhase::Released,
+        }
     }
 }
 

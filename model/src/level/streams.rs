@@ -63,8 +63,7 @@ impl MirrorChange {
     fn level(&self) -> Level {
         match self {
             Self::Begin | Self::Adopt | Self::Trim { before: _ } | Self::Remove(_) | Self::Verified(_) => V6,
-            Self::Open { end: _, copies_back: _ } | Self::CopiedBack(_) => V6,
-            Self::Freeze | Self::Resume { end: _ } | Self::Release => V6,
+            Self::Open { end: _, copies_back: _ } | Self::CopiedBack(_) | Self::Freeze | Self::Release => V6,
         }
     }
 }

@@ -64,7 +64,7 @@ impl PartitionMachine {
             let reply = match self.judge(at, batch, meta, &audience, &entry) {
                 // This error replaces all others, so the batches behind a rejected one are not called out of order.
                 Ok(Judgement::New(..)) | Err(_) if is_read_only => {
-                    mirror::count_refused_write(&mut self.stream, at.leader_ts);
+                    mirror::note_refused_write(&mut self.stream, at.leader_ts);
                     AppendReply::Err(MIRRORED)
                 }
                 Ok(Judgement::New(facts, ids)) => {

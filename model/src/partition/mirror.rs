@@ -1,5 +1,5 @@
 //! Applies the commands of a migration (ADR 057). `batches::placed` applies the copied records.
-//! Invariants: a rejected command changes nothing. A log becomes a mirror only if the source has all of its records.
+//! Invariants: a rejected command changes nothing. Only an unused log becomes a mirror.
 
 use super::load::OFFSET_MAX;
 use super::{Out, PartitionMachine, set_log_start};
@@ -57,7 +57,7 @@ fn first_state(log: &PartitionMachine, epoch: u64, change: &MirrorChange) -> Res
 fn next_state(log: &PartitionMachine, mirror: Mirror, change: &MirrorChange) -> Result<Mirror> {
     let next = log.next_offset();
     let wrong_end = MirrorRefusal::WrongEnd { end: next };
-    let enter = |phase: MirrorPhase| Mirror { phase, refused_writes: 0, refused_at_ms: None, ..mirror };
+    let enter = |phase: MirrorPhase| Mirror { phase, refused_at_ms: None, ..mirror };
     let opened_at = mirror.opened_at.or(Some(next));
 
     Ok(match (change, mirror.phase) {
@@ -68,7 +68,7 @@ fn next_state(log: &PartitionMachine, mirror: Mirror, change: &MirrorChange) -> 
         | (MirrorChange::Adopt, Open | Frozen)
         | (MirrorChange::Freeze, Frozen)
         | (MirrorChange::Open { copies_back: true, .. }, Open)
-        | (MirrorChange::Trim { .. } | MirrorChange::Remove(_) | MirrorChange::Resume { .. }, Copying) => mirror,
+        | (MirrorChange::Trim { .. } | MirrorChange::Remove(_), Copying) => mirror,
 
         (&MirrorChange::Verified(offset) | &MirrorChange::CopiedBack(offset), _) if !(0..=next).contains(&offset) => {
             return Err(wrong_end);
@@ -82,25 +82,12 @@ fn next_state(log: &PartitionMachine, mirror: Mirror, change: &MirrorChange) -> 
 
         (MirrorChange::Open { .. }, Open) => Mirror { copied_back: None, ..mirror },
         (&MirrorChange::Open { end, .. }, _) if end != next => return Err(wrong_end),
-        (&MirrorChange::Open { copies_back, .. }, Copying) => {
-            Mirror { opened_at: Some(next), copied_back: copies_back.then_some(next), ..enter(Open) }
-        }
-        (&MirrorChange::Open { copies_back, .. }, Frozen) => {
+        (&MirrorChange::Open { copies_back, .. }, Copying | Frozen) => {
             Mirror { opened_at, copied_back: mirror.copied_back.or(opened_at).filter(|_| copies_back), ..enter(Open) }
         }
 
         (MirrorChange::Freeze, Copying) => Mirror { copied_back: Some(next), ..enter(Frozen) },
         (MirrorChange::Freeze, Open) => enter(Frozen),
-
-        (&MirrorChange::Resume { end }, Frozen) if end != next => return Err(wrong_end),
-        (MirrorChange::Resume { .. }, Frozen) => {
-            let from = mirror.copied_back.or(opened_at).unwrap_or(next);
-            // The marker of an open transaction would take an offset of the source.
-            if from < next || log.open_transactions().next().is_some() {
-                return Err(MirrorRefusal::NotCopiedBack { from: from.min(log.last_stable_offset()) });
-            }
-            enter(Copying)
-        }
 
         (_, phase) => return Err(MirrorRefusal::WrongPhase(phase)),
     })

@@ -37,10 +37,9 @@ pub(crate) fn set_state(stream: &mut StreamState, mirror: Mirror, extent: Extent
     }
 }
 
-pub(crate) fn count_refused_write(stream: &mut StreamState, now_ms: i64) {
+pub(crate) fn note_refused_write(stream: &mut StreamState, now_ms: i64) {
     stream.change_upgraded(|upgraded| {
         if let Some(mirror) = &mut upgraded.mirror {
-            mirror.refused_writes = mirror.refused_writes.saturating_add(1);
             mirror.refused_at_ms = Some(now_ms);
         }
     });

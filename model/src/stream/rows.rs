@@ -34,7 +34,7 @@ pub enum Value {
     /// Of `Owner`.
     Leased(Owner, Lease),
     Delivered(Delivered),
-    Upgraded(Named<Upgraded>),
+    Upgraded(Box<Named<Upgraded>>),
     Sizes(Vec<RecordSize>),
     /// Of `Owner`, with the lease of the run's base.
     Owners(OwnedRun, Option<Lease>),
@@ -72,7 +72,7 @@ impl StreamState {
             Key::Indexed(offset) => {
                 self.index.by_offset.get(&offset).or(self.index.stale.get(&offset)).copied().map(Value::Indexed)
             }
-            Key::Upgraded => self.upgraded.map(Named).map(Value::Upgraded),
+            Key::Upgraded => self.upgraded.map(Named).map(Box::new).map(Value::Upgraded),
             Key::Sizes(offset) => self.sizes.of_records.pages.get(&offset).cloned().map(Value::Sizes),
             Key::Reader(number) => {
                 self.readers.open.get(&number).map(|(reader, _)| Value::Reader(Box::new(Named(reader.clone()))))
@@ -117,7 +117,7 @@ impl StreamState {
                 self.sizes.blocks.insert(offset, block);
             }
             (Key::Indexed(offset), Value::Indexed(indexed)) => self.index.push(offset, indexed),
-            (Key::Upgraded, Value::Upgraded(Named(upgraded))) => self.upgraded = Some(upgraded),
+            (Key::Upgraded, Value::Upgraded(upgraded)) => self.upgraded = Some(upgraded.0),
             (Key::Sizes(offset), Value::Sizes(page)) => return self.sizes.of_records.put(offset, page),
             (Key::Reader(number), Value::Reader(reader)) => {
                 return self.put_reader(number, reader.0, Delivered::default());

@@ -81,7 +81,7 @@ impl From<controller::Error> for MigrationError {
 pub async fn list(cluster: &Cluster) -> Result<MigrationList, MigrationError> {
     let image = current_image(cluster).await?;
     let migrations = image.settings.sections.migrations.values().map(|one| Migration::clone(one)).collect();
-    Ok(MigrationList { cluster_id: image.cluster_id.clone(), now_ms: cluster.clock().wall_ms(), migrations })
+    Ok(MigrationList { now_ms: cluster.clock().wall_ms(), migrations })
 }
 
 pub async fn progress(
@@ -183,7 +183,7 @@ fn check_step<'a>(migration: &'a Migration, request: &PartitionStep) -> Result<&
     if epoch != migration.epoch {
         return Err(MirrorRefusal::Fenced { epoch: migration.epoch }.into());
     }
-    match partitions::phase_of(topic.side) {
+    match topic.side.phase() {
         phase if changes_records && phase != MirrorPhase::Copying => Err(MirrorRefusal::WrongPhase(phase).into()),
         _ => Ok(topic),
     }

@@ -57,7 +57,7 @@ async fn any_node_fills_a_mirror_that_rejects_producers_until_it_opens() {
         produced.contains(&Err(Error::Rejected(IdRefusal::Unmet(UnmetCondition::Mirrored).into()))),
         "{produced:?}"
     );
-    assert_eq!(send(all[0], partition, MirrorStep::Status).await.unwrap().mirror.unwrap().refused_writes, 1);
+    assert!(send(all[0], partition, MirrorStep::Status).await.unwrap().mirror.unwrap().refused_at_ms.is_some());
 
     send(all[0], partition, change(MirrorChange::Open { end, copies_back: true })).await.unwrap();
     assert_eq!(append(&all, partition, "own").await.base_offset, end);

@@ -257,9 +257,7 @@ pub(super) fn migration_command(change: MigrationChange) -> Command {
 }
 
 pub(super) fn migration_record() -> Migration {
-    let identity = "first".to_owned();
-    let topic =
-        MigratedTopic { id: TOPIC, identity, side: Side::Source, epoch: 9, copies_back: false, was_writable: false };
+    let topic = MigratedTopic { id: TOPIC, side: Side::Source, epoch: 9, copies_back: false, was_writable: false };
     let sides = [Side::Source, Side::Flotilla, Side::Returning, Side::Returned, Side::Released];
     Migration {
         name: "old".to_owned(),
@@ -268,9 +266,7 @@ pub(super) fn migration_record() -> Migration {
             identity: "one".to_owned(),
             only: vec!["o*".to_owned()],
         },
-        cluster_id: "flotilla-test".to_owned(),
         epoch: 8,
-        started_ms: 1_000,
         topics: Arc::new([("orders".to_owned(), topic)].into()),
         groups: Arc::new(sides.map(|side| (side.to_string(), side)).into()),
         notes: Arc::new([("gaps".to_owned(), Arc::<str>::from("3..7"))].into()),

@@ -272,9 +272,9 @@ fn values() {
             Indexed: Value::Indexed(Indexed { key: 1 << 127 | 2, bytes: 300 });
             Leased: Value::Leased(owner, Lease { due_ms: NOW + 1, first_sequence: 5, sequence: 301 });
             Delivered: Value::Delivered(Delivered { sequence: 301, next: 300 });
-            Upgraded: Value::Upgraded(Named(Upgraded { from: 300, ..Upgraded::default() })),
-                Value::Upgraded(Named(upgraded)), Value::Upgraded(Named(Upgraded { is_loading: true, ..upgraded })),
-                Value::Upgraded(Named(Upgraded { has_expired: true, orphans_from: Some(304), ..upgraded }));
+            Upgraded: upgraded_value(Upgraded { from: 300, ..Upgraded::default() }),
+                upgraded_value(upgraded), upgraded_value(Upgraded { is_loading: true, ..upgraded }),
+                upgraded_value(Upgraded { has_expired: true, orphans_from: Some(304), ..upgraded });
             Sizes: Value::Sizes(vec![RecordSize { place: 44, bytes: 300 }]);
             Owners: Value::Owners(run.clone(), None),
                 Value::Owners(run, Some(Lease { due_ms: NOW + 1, first_sequence: 301, sequence: 301 }));
@@ -285,4 +285,8 @@ fn values() {
                 Value::Ledger(LedgerValue::Marks(1 << 127 | 2));
         });
     });
+}
+
+fn upgraded_value(upgraded: Upgraded) -> Value {
+    Value::Upgraded(Box::new(Named(upgraded)))
 }

@@ -90,7 +90,7 @@ async fn migrate(seed: u64, migrator: &Migrator) -> Result<()> {
     let topic = Source::generate(seed, 3);
     let mut stream = Source::generate(!seed, 1);
     let names = vec![TOPIC.topic.to_owned(), STREAM.topic.to_owned()];
-    let joining = |name: &String| JoiningTopic { name: name.clone(), identity: String::new(), side: Side::Source };
+    let joining = |name: &String| JoiningTopic { name: name.clone(), side: Side::Source };
     migrator.start().await;
     migrator.act(MigrationAction::Add(names.iter().map(joining).collect())).await;
     tokio::time::sleep(Duration::from_millis(BEGIN_MS).saturating_sub(now())).await;
@@ -111,7 +111,7 @@ async fn migrate(seed: u64, migrator: &Migrator) -> Result<()> {
     }
     Box::pin(check_hold(migrator, &mut client, topic.end)).await?;
 
-    migrator.act(MigrationAction::Finish { topics: None, force: false }).await;
+    migrator.act(MigrationAction::Finish { force: false }).await;
     while let Err(error) = delete_records(&mut client).await {
         migrator.back_off(error).await;
     }

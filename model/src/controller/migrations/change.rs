@@ -92,7 +92,7 @@ impl MigrationCommand {
         let Self { name, epoch, change, notes } = self;
         let mut migration = match (draft.settings.sections.migrations.get(&name), &change) {
             (Some(known), _) => Migration::clone(known),
-            (None, MigrationChange::Start(source)) => Migration::new(draft, &name, source, now_ms)?,
+            (None, MigrationChange::Start(source)) => Migration::new(draft, &name, source)?,
             (None, _) => return Err(Error::new(Code::ResourceNotFound, format!("there is no migration {name}"))),
         };
         if epoch.is_some_and(|epoch| epoch != migration.epoch) {
@@ -132,14 +132,13 @@ impl MigrationCommand {
 }
 
 impl Migration {
-    fn new(image: &Image, name: &str, source: &MigrationSource, now_ms: i64) -> Result<Self, Error> {
+    fn new(image: &Image, name: &str, source: &MigrationSource) -> Result<Self, Error> {
         if image.settings.sections.migrations.len() >= MIGRATIONS_MAX {
             return Err(invalid(format!(
                 "a cluster can have at most {MIGRATIONS_MAX} migrations: finish or abort one"
             )));
         }
-        let cluster_id = image.cluster_id.clone();
-        Ok(Self { name: name.to_owned(), source: source.clone(), cluster_id, started_ms: now_ms, ..Self::default() })
+        Ok(Self { name: name.to_owned(), source: source.clone(), ..Self::default() })
     }
 
     fn start(&mut self, image: &Image, source: MigrationSource, now_ms: i64) -> Result<(), Error> {
@@ -189,8 +188,7 @@ impl Migration {
         }
         if side == Side::Flotilla {
             // A hold that was released cannot return, because retention may have deleted records since.
-            topic.copies_back =
-                copies_back && (topic.copies_back || matches!(topic.side, Side::Source | Side::Returned));
+            topic.copies_back = copies_back && (topic.copies_back || topic.side == Side::Source);
             topic.was_writable = true;
         }
         topic.side = side;

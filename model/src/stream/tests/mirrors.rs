@@ -148,8 +148,7 @@ fn records_stay_until_they_are_verified_or_copied_back() {
 
     topic.change(MirrorChange::Freeze).unwrap();
     assert_eq!(topic.log.add(WantedId::Next), Err(MIRRORED));
-    assert_eq!(mirror::state(topic.log.machine.stream()).unwrap().refused_writes, 1);
-    assert_eq!(topic.change(MirrorChange::Resume { end: 5 }), Err(MirrorRefusal::NotCopiedBack { from: 4 }));
+    assert!(mirror::state(topic.log.machine.stream()).unwrap().refused_at_ms.is_some());
     assert_eq!(topic.expire(), 4);
     topic.log.assert_restores();
 

@@ -57,7 +57,7 @@ pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format
     if !logs.is_empty() && !claim::is_running(record, ledger.now_ms()) {
         output::warn("`flotilla migrate run` is not running, so late records at the source may have gone unnoticed");
     }
-    ledger.act(MigrationAction::Finish { topics: None, force }, Vec::new()).await?;
+    ledger.act(MigrationAction::Finish { force }, Vec::new()).await?;
 
     for log in &logs {
         for group in notes::readers(record, log, Side::Source) {

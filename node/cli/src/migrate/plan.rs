@@ -204,7 +204,7 @@ impl<'a, S: Source> Survey<'a, S> {
             entry.identity = Some(log.identity.clone());
         }
         let note = notes::set(notes::entry_key(&log.name), &entry);
-        let joining = JoiningTopic { name: entry.topic, identity: entry.identity.unwrap_or_default(), side };
+        let joining = JoiningTopic { name: entry.topic, side };
         self.ledger.act(MigrationAction::Add(vec![joining]), vec![note]).await.map(drop)
     }
 }

@@ -170,19 +170,12 @@ async fn commit(local: &LocalPartition, payloads: Vec<Payload>) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn status_of(machine: &PartitionMachine) -> MirrorStatus {
-    let hold = stream::mirror::retention_hold(machine.stream());
-    let held_bytes = match machine.locate(hold) {
-        Some(point) => machine.state().log_bytes.saturating_sub(point.position),
-        None if hold < machine.next_offset() => machine.size_bytes(),
-        None => 0,
-    };
+fn status_of(machine: &PartitionMachine) -> MirrorStatus {
     MirrorStatus {
         mirror: stream::mirror::state(machine.stream()),
         start: machine.log_start(),
         end: machine.next_offset(),
         last_stable: machine.last_stable_offset(),
-        held_bytes,
     }
 }
 

@@ -26,12 +26,11 @@ fn steps_and_outcomes() {
             Open: MirrorChange::Open { end: 300, copies_back: true };
             CopiedBack: MirrorChange::CopiedBack(300);
             Freeze: MirrorChange::Freeze;
-            Resume: MirrorChange::Resume { end: 300 };
             Release: MirrorChange::Release;
         });
 
         let mirror = Some(Mirror::default());
-        pin(golden, "Status", &Report(MirrorStatus { mirror, start: 5, end: 301, last_stable: 300, held_bytes: 7 }));
+        pin(golden, "Status", &Report(MirrorStatus { mirror, start: 5, end: 301, last_stable: 300 }));
         let errors = vec![
             MirrorError::UnknownPartition,
             MirrorError::Refused(MirrorRefusal::WrongPhase(MirrorPhase::Frozen)),

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, ready};
+use model::controller::migrations::Side;
+use model::controller::{Image, Topic};
 use model::cursor::MessageMeta;
 use model::limits::ABORTED_TRANSACTIONS_MAX;
 use model::machine::{AppendError, TransactionRefusal};
@@ -28,8 +30,8 @@ const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// holds appends, so the actor rejects those first, in their order.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(6);
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// After a mirror has counted a rejected write, its leader rejects producers for this long without an entry.
-const MIRROR_COUNT_INTERVAL_MS: u64 = 5_000;
+/// After a mirror has recorded a rejected write, its leader rejects writers for this long without an entry.
+const MIRROR_REFUSAL_INTERVAL_MS: u64 = 5_000;
 /// Lower in this crate's tests, so that they reach it.
 pub(super) const ABORTED_MAX: usize = if cfg!(test) { 40 } else { ABORTED_TRANSACTIONS_MAX };
 
@@ -49,7 +51,6 @@ impl Log {
         let records: u64 = request.batches.iter().map(records_in).sum();
         let traced = self.traced_batch(partition, request.batches.first());
         let local = self.appendable(partition)?;
-        check_mirror(self, &local)?;
         if request.begin.is_some() {
             check_aborted_count(&local, &request.batches)?;
         }
@@ -144,6 +145,7 @@ impl Log {
 
         let image = self.image();
         let topic = image.topic_by_id(local.placement().id).ok_or(Error::UnknownPartition)?;
+        check_mirror(self, &image, topic, local)?;
         let stamp = image.is_log_append_time(topic, Some(self.node_id()));
 
         let bytes = batches.iter().map(Bytes::len).sum();
@@ -195,13 +197,18 @@ fn check_aborted_count(local: &LocalPartition, batches: &[Bytes]) -> Result<(), 
     if is_refused == Some(true) { Err(TransactionRefusal::TooMany.into()) } else { Ok(()) }
 }
 
-/// Keeps the retries of producers out of a read-only log, which would store each as a dead batch.
-fn check_mirror(log: &Log, local: &LocalPartition) -> Result<(), AppendError> {
-    let refused_at_ms = local.raft().partition(|machine| mirror::state(machine.stream())?.refused_at_ms).flatten();
-    if refused_at_ms.is_some_and(|at_ms| log.clock.wall_ms().abs_diff(at_ms) < MIRROR_COUNT_INTERVAL_MS) {
-        return Err(IdRefusal::Unmet(UnmetCondition::Mirrored).into());
-    }
-    Ok(())
+/// Keeps writes out of a read-only log, which would store each as a dead batch.
+fn check_mirror(log: &Log, image: &Image, topic: &Topic, local: &LocalPartition) -> Result<(), AppendError> {
+    let mut namesakes = image.settings.sections.migrations.values().filter_map(|one| one.topics.get(&topic.name));
+    let Some(migrated) = namesakes.find(|migrated| migrated.id == topic.id) else { return Ok(()) };
+
+    let is_recent = |at_ms: i64| log.clock.wall_ms().abs_diff(at_ms) < MIRROR_REFUSAL_INTERVAL_MS;
+    let is_refused = match local.raft().partition(|machine| mirror::state(machine.stream())).flatten() {
+        Some(state) => state.refused_at_ms.is_some_and(is_recent),
+        // A new partition does not follow its topic yet, and one record would keep it from becoming a mirror.
+        None => matches!(migrated.side, Side::Source | Side::Returning | Side::Returned),
+    };
+    if is_refused { Err(IdRefusal::Unmet(UnmetCondition::Mirrored).into()) } else { Ok(()) }
 }
 
 fn records_in(batch: &Bytes) -> u64 {

@@ -46,7 +46,7 @@ pub async fn change(
             Box::pin(action.decide(&topics, groups, side, copies_back)).await?;
         }
         MigrationAction::Abort { topics } => Box::pin(action.abort(topics.as_deref())).await?,
-        MigrationAction::Finish { topics, force } => Box::pin(action.finish(topics.as_deref(), force)).await?,
+        MigrationAction::Finish { force } => Box::pin(action.finish(force)).await?,
     }
     if !action.notes.is_empty() {
         action.record(MigrationChange::Progress(None), "change notes".to_owned()).await?;
@@ -70,14 +70,20 @@ impl Action<'_> {
             return refuse("the URL of the source must not contain credentials, a query or control characters");
         }
         let audited = format!("start from {}", source.url);
-        self.record(MigrationChange::Start(source), audited).await
+        let epoch = self.record(MigrationChange::Start(source), audited).await?;
+
+        // The caller takes its epoch from the response, so two runs that start together must not see the same one.
+        if find(&self.image, self.name)?.epoch != epoch {
+            return Err(MigrationError::Fenced("another `flotilla migrate run` has just started".to_owned()));
+        }
+        Ok(())
     }
 
     async fn add(&mut self, joining: Vec<JoiningTopic>) -> Result {
         let migration = find(&self.image, self.name)?;
         let names = Vec::from_iter(joining.iter().map(|topic| topic.name.clone()));
         let mut new = Topics::new();
-        for JoiningTopic { name, identity, side } in joining {
+        for JoiningTopic { name, side } in joining {
             let Some(topic) = self.image.topic(&name) else { return refuse(format!("topic {name} does not exist")) };
             if topic.is_internal() || self.image.kind_of(topic) == LogKind::Queue {
                 return refuse(format!("{name} is a queue or an internal topic, which cannot be mirrored"));
@@ -87,10 +93,9 @@ impl Action<'_> {
             }
             if migration.topics.get(&name).is_none_or(|known| known.id != topic.id) {
                 let was_writable = side == Side::Flotilla;
-                let id = topic.id;
                 new.insert(
                     name,
-                    MigratedTopic { id, identity, side, epoch: 0, copies_back: was_writable, was_writable },
+                    MigratedTopic { id: topic.id, side, epoch: 0, copies_back: was_writable, was_writable },
                 );
             }
         }
@@ -127,7 +132,7 @@ impl Action<'_> {
                 (Side::Source, Side::Flotilla) if verified < partition.status.end => {
                     return Err(partition.refuse(format!("the records from offset {verified} on are not verified")));
                 }
-                (Side::Returning, Side::Returned) | (Side::Returned, Side::Source) => partition.check_returned()?,
+                (Side::Returning, Side::Returned) => partition.check_returned()?,
                 _ => {}
             }
         }
@@ -159,11 +164,11 @@ impl Action<'_> {
             partition.check_returned()?;
         }
         let remove = MigrationChange::Remove { topics: self.checked(&topics), ends: names.is_none() };
-        self.record(remove, format!("abort, and delete {:?}", topics.keys())).await
+        self.record(remove, format!("abort, and delete {:?}", topics.keys())).await.map(drop)
     }
 
-    async fn finish(&mut self, names: Option<&[String]>, force: bool) -> Result {
-        let topics = self.topics(names)?;
+    async fn finish(&mut self, force: bool) -> Result {
+        let topics = self.topics(None)?;
         let read_only = self.first_on(&topics, &[Side::Source, Side::Returning, Side::Returned]);
         if let Some(name) = read_only.filter(|_| !force) {
             return refuse(format!(
@@ -182,8 +187,8 @@ impl Action<'_> {
         // A topic that has joined again in the meantime must not be deleted.
         let mut topics = self.topics(Some(&released))?;
         topics.retain(|_, topic| topic.side == Side::Released);
-        let remove = MigrationChange::Remove { topics: self.checked(&topics), ends: names.is_none() };
-        self.record(remove, "finish".to_owned()).await
+        let remove = MigrationChange::Remove { topics: self.checked(&topics), ends: true };
+        self.record(remove, "finish".to_owned()).await.map(drop)
     }
 
     /// Omits unknown names, so that a removal can be repeated.
@@ -214,7 +219,8 @@ impl Action<'_> {
         partitions::align(self.cluster, &self.image, run_epoch, &topics).await
     }
 
-    async fn record(&mut self, change: MigrationChange, audited: String) -> Result {
+    /// Returns the version of the image that has the change.
+    async fn record(&mut self, change: MigrationChange, audited: String) -> Result<u64> {
         let notes = std::mem::take(&mut self.notes);
         let command = MigrationCommand { name: self.name.to_owned(), epoch: self.epoch, change, notes };
         let proposed = propose(self.cluster, command).await;
@@ -224,6 +230,6 @@ impl Action<'_> {
         let version = proposed?;
         self.image = self.cluster.image();
         self.cluster.spread(version).await;
-        Ok(())
+        Ok(version)
     }
 }

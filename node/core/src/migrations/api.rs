@@ -23,7 +23,6 @@ pub const STEPS_BYTES_MAX: usize = model::limits::ENTRY_BYTES_MAX;
 /// The controller's leader has confirmed that this list is current.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MigrationList {
-    pub cluster_id: String,
     /// The cluster's time, which gives the age of a report.
     pub now_ms: i64,
     pub migrations: Vec<Migration>,
@@ -64,9 +63,8 @@ pub enum MigrationAction {
     /// Deletes topics whose side is `Source` or `Returned`, and fails if any has another side. `None` means all topics,
     /// and also ends the migration.
     Abort { topics: Option<Vec<String>> },
-    /// Makes topics ordinary, and releases their holds. Without `force`, their side must be `Flotilla`. `None` means
-    /// all topics, and also ends the migration.
-    Finish { topics: Option<Vec<String>>, force: bool },
+    /// Ends the migration and makes its topics ordinary. Without `force`, their side must be `Flotilla`.
+    Finish { force: bool },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,7 +72,6 @@ pub enum MigrationAction {
 pub struct JoiningTopic {
     /// The name of the topic in this cluster. For a stream, this is the name of the stream's topic.
     pub name: String,
-    pub identity: String,
     /// `Source` makes an unused topic a mirror. `Flotilla` holds the records of any topic for the copy back.
     pub side: Side,
 }

@@ -27,15 +27,6 @@ pub(super) struct Partition<'a> {
     deadline: Instant,
 }
 
-pub(super) fn phase_of(side: Side) -> MirrorPhase {
-    match side {
-        Side::Source => MirrorPhase::Copying,
-        Side::Flotilla => MirrorPhase::Open,
-        Side::Returning | Side::Returned => MirrorPhase::Frozen,
-        Side::Released => MirrorPhase::Released,
-    }
-}
-
 /// A deleted topic has no partitions.
 pub(super) fn count(image: &Image, topic: &MigratedTopic) -> usize {
     image.topic_by_id(topic.id).map_or(0, |topic| topic.partitions.len())
@@ -71,10 +62,6 @@ pub(super) async fn align(base: &Base, image: &Image, run_epoch: u64, topics: &T
 }
 
 impl Partition<'_> {
-    fn phase(&self) -> MirrorPhase {
-        self.status.mirror.map_or(MirrorPhase::Released, |mirror| mirror.phase)
-    }
-
     pub fn refuse(&self, reason: impl std::fmt::Display) -> MigrationError {
         MigrationError::Refused(format!("partition {} of {}: {reason}", self.index, self.name))
     }
@@ -85,10 +72,14 @@ impl Partition<'_> {
         let Some(mirror) = mirror.filter(|mirror| mirror.is_read_only()) else {
             return Err(self.refuse("clients can still write to the log"));
         };
-        let Some(opened_at) = mirror.opened_at.filter(|_| mirror.phase == MirrorPhase::Frozen) else { return Ok(()) };
+        let Some(opened_at) = mirror.opened_at else { return Ok(()) };
 
         let from = mirror.copied_back.unwrap_or(opened_at).min(last_stable);
-        if from < end { Err(self.refuse(MirrorRefusal::NotCopiedBack { from })) } else { Ok(()) }
+        if from < end {
+            let reason = format!("the records from offset {from} on have not been copied back to the source");
+            return Err(self.refuse(reason));
+        }
+        Ok(())
     }
 
     async fn send(&mut self, base: &Base, step: MirrorStep) -> Result<(), MigrationError> {
@@ -129,11 +120,11 @@ impl Partition<'_> {
         // A partition in the right phase still needs the decision's epoch, to reject the steps of earlier decisions.
         let is_aligned = self.status.mirror.is_some_and(|mirror| {
             let has_stale_hold = side == Side::Flotilla && !copies_back && mirror.copied_back.is_some();
-            mirror.phase == phase_of(side) && mirror.epoch >= epoch && !has_stale_hold
+            mirror.phase == side.phase() && mirror.epoch >= epoch && !has_stale_hold
         });
-        match (phase_of(side), self.phase()) {
+        let current = self.status.mirror.map_or(MirrorPhase::Released, |mirror| mirror.phase);
+        match (side.phase(), current) {
             _ if is_aligned => Vec::new(),
-            (MirrorPhase::Copying, MirrorPhase::Frozen) => vec![MirrorChange::Resume { end }],
             (MirrorPhase::Copying, _) => vec![MirrorChange::Begin],
             (MirrorPhase::Open, MirrorPhase::Released) if copies_back => vec![MirrorChange::Adopt],
             (MirrorPhase::Open, MirrorPhase::Released) => Vec::new(),

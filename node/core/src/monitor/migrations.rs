@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use model::controller::migrations::{Migration, RunReport, Side};
+use model::partition::PartitionMachine;
+use model::stream::mirror;
 
 use super::finding::{Finding, MigrationNotice};
 use crate::base::Base;
 use crate::cluster::some_topics;
 use crate::config::units::{rounded_bytes, rounded_duration};
-use crate::delivery::mirrors::status_of;
 use crate::metrics::MigrationLabel;
 use crate::rpc::migrations::{LedMirrors, MigrationTotals};
 use crate::rpc::requests::Migrations;
@@ -45,10 +46,11 @@ pub(crate) fn migrations_here(base: &Base) -> MigrationTotals {
         for topic in migration.topics.values().filter_map(|topic| image.topic_by_id(topic.id)) {
             let locals = topic.partitions.iter().filter_map(|partition| base.router.local(partition.group));
             let led = locals.filter(|local| local.role().is_leader);
-            for status in led.filter_map(|local| local.raft().partition(status_of)) {
+            let read = |machine: &PartitionMachine| (mirror::state(machine.stream()), held_size(machine));
+            for (state, held_bytes) in led.filter_map(|local| local.raft().partition(read)) {
                 total.partitions += 1;
-                total.held_bytes += status.held_bytes;
-                let has_refused = status.mirror.and_then(|mirror| mirror.refused_at_ms) > Some(recent_ms);
+                total.held_bytes += held_bytes;
+                let has_refused = state.and_then(|state| state.refused_at_ms) > Some(recent_ms);
                 if has_refused && total.refusing_topics.len() < REFUSING_TOPICS_MAX {
                     total.refusing_topics.insert(topic.name.clone());
                 }
@@ -56,6 +58,16 @@ pub(crate) fn migrations_here(base: &Base) -> MigrationTotals {
         }
     }
     totals
+}
+
+/// The approximate size in bytes of the records that retention may not delete.
+fn held_size(machine: &PartitionMachine) -> u64 {
+    let hold = mirror::retention_hold(machine.stream());
+    match machine.locate(hold) {
+        Some(point) => machine.state().log_bytes.saturating_sub(point.position),
+        None if hold < machine.next_offset() => machine.size_bytes(),
+        None => 0,
+    }
 }
 
 /// Updates the gauges, and returns the findings that this node knows by itself.

@@ -47,8 +47,6 @@ pub struct MirrorStatus {
     pub start: i64,
     pub end: i64,
     pub last_stable: i64,
-    /// The approximate size of the records that retention may not delete.
-    pub held_bytes: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

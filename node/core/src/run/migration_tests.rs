@@ -28,7 +28,7 @@ const START: i64 = 1 << 33;
 pub(super) const OFFSETS: [i64; 2] = [START + 2, START + 7];
 pub(super) const END: i64 = START + 10;
 const ABORT: MigrationAction = MigrationAction::Abort { topics: None };
-const FINISH: MigrationAction = MigrationAction::Finish { topics: None, force: false };
+const FINISH: MigrationAction = MigrationAction::Finish { force: false };
 
 async fn act(rooms: &Rooms, action: MigrationAction) -> Result<Option<Migration>, MigrationError> {
     Box::pin(migrations::change(&rooms.cluster, &Caller::owner(), NAME, action.into())).await
@@ -44,7 +44,7 @@ fn start(url: &str, identity: &str) -> MigrationAction {
 }
 
 fn add(topic: &str) -> MigrationAction {
-    MigrationAction::Add(vec![JoiningTopic { name: topic.to_owned(), identity: String::new(), side: Side::Source }])
+    MigrationAction::Add(vec![JoiningTopic { name: topic.to_owned(), side: Side::Source }])
 }
 
 fn decide(topics: &[&str], side: Side) -> MigrationAction {
@@ -87,8 +87,8 @@ fn batch(rooms: &Rooms, offset: i64) -> PlacedBatch {
 }
 
 /// Returns whether the topic accepts a client's record.
-async fn write(rooms: &Rooms, topic: &str) -> bool {
-    let partition = PartitionRef { topic: rooms.image().topic(topic).unwrap().id, index: PartitionIndex(0) };
+async fn write(rooms: &Rooms, topic: &str, index: i32) -> bool {
+    let partition = PartitionRef { topic: rooms.image().topic(topic).unwrap().id, index: PartitionIndex(index) };
     let batches = vec![batch(rooms, 0).bytes];
     rooms.log.append(AppendRequest { partition, batches, begin: None, timeout: Duration::from_secs(3) }).await.is_ok()
 }
@@ -96,6 +96,13 @@ async fn write(rooms: &Rooms, topic: &str) -> bool {
 async fn create(rooms: &Rooms, topic: &str) {
     let new = NewTopic { partitions: 1, ..NewTopic::named(topic, TopicId([topic.as_bytes()[0]; 16])) };
     rooms.cluster.create_topic(&Caller::owner(), new, false).await.unwrap();
+    settle().await;
+}
+
+async fn add_partition(rooms: &Rooms, topic: &str) {
+    let topics = vec![MorePartitions { topic: topic.to_owned(), count: 2, assignments: None }];
+    let more = Command::CreatePartitions(CreatePartitions { topics, validate_only: false });
+    rooms.cluster.control(Permit::node(more)).await.unwrap();
     settle().await;
 }
 
@@ -118,7 +125,7 @@ async fn a_set_moves_as_a_whole_and_is_deleted_only_after_a_complete_rollback() 
     change(rooms, "a", MirrorChange::Verified(END)).await.unwrap();
     assert_refused(rooms, decide(&set, Side::Flotilla), "not verified").await;
     assert_refused(rooms, FINISH, "read-only").await;
-    assert!(!write(rooms, "a").await);
+    assert!(!write(rooms, "a", 0).await);
     settle().await;
     assert_eq!(findings(rooms).await, ["writes_refused", "running"]);
     assert_eq!(record(rooms).group_side("billing"), Side::Source);
@@ -126,19 +133,20 @@ async fn a_set_moves_as_a_whole_and_is_deleted_only_after_a_complete_rollback() 
     change(rooms, "b", MirrorChange::Verified(END)).await.unwrap();
     for _repeated in 0..2 {
         act(rooms, decide(&set, Side::Flotilla)).await.unwrap();
-        assert!(write(rooms, "a").await);
+        assert!(write(rooms, "a", 0).await);
     }
     assert_refused(rooms, ABORT, "was writable").await;
     assert_refused(rooms, decide(&set, Side::Source), "cannot go").await;
 
     act(rooms, decide(&set, Side::Returning)).await.unwrap();
-    assert!(!write(rooms, "a").await);
+    assert!(!write(rooms, "a", 0).await);
     change(rooms, "a", MirrorChange::CopiedBack(END + 1)).await.unwrap();
     assert_refused(rooms, decide(&set, Side::Returned), "not been copied back").await;
     assert_refused(rooms, ABORT, "was writable").await;
 
     change(rooms, "a", MirrorChange::CopiedBack(END + 2)).await.unwrap();
     act(rooms, decide(&set, Side::Returned)).await.unwrap();
+    assert_refused(rooms, decide(&set, Side::Flotilla), "cannot go").await;
     assert_eq!(act(rooms, ABORT).await.unwrap(), None);
     assert!(rooms.image().topic("a").is_none() && rooms.image().topic("jobs").is_some());
 }
@@ -151,10 +159,7 @@ async fn a_new_partition_is_held_and_a_finished_topic_cannot_be_mirrored_again()
     change(rooms, "a", MirrorChange::Verified(END)).await.unwrap();
     act(rooms, decide(&["a"], Side::Flotilla)).await.unwrap();
 
-    let topics = vec![MorePartitions { topic: "a".to_owned(), count: 2, assignments: None }];
-    let more = Command::CreatePartitions(CreatePartitions { topics, validate_only: false });
-    rooms.cluster.control(Permit::node(more)).await.unwrap();
-    settle().await;
+    add_partition(rooms, "a").await;
     act(rooms, MigrationAction::Align).await.unwrap();
     let added = step(rooms, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap();
     assert_eq!((added.phase, added.copied_back), (MirrorPhase::Open, Some(0)));
@@ -164,7 +169,19 @@ async fn a_new_partition_is_held_and_a_finished_topic_cannot_be_mirrored_again()
     act(rooms, start("kafka://old:9092", "two")).await.unwrap();
     assert_refused(rooms, add("a"), "never had a record").await;
     act(rooms, ABORT).await.unwrap();
-    assert!(write(rooms, "a").await);
+    assert!(write(rooms, "a", 0).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_partition_of_a_mirror_rejects_writes_from_the_start() {
+    let node = serving(SimDisk::new(1)).await;
+    let rooms = node.rooms();
+    mirror(rooms, "a").await;
+    add_partition(rooms, "a").await;
+    assert!(!write(rooms, "a", 1).await);
+
+    act(rooms, MigrationAction::Align).await.unwrap();
+    assert_eq!(step(rooms, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap().phase, MirrorPhase::Copying);
 }
 
 #[tokio::test(start_paused = true)]

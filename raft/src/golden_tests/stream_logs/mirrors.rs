@@ -38,9 +38,7 @@ pub(super) fn topic(log: &mut Log<'_>) {
     log.apply(delete_all.clone());
 
     change(log, 4, MirrorChange::Freeze);
-    change(log, 4, MirrorChange::Resume { end: 312 });
     change(log, 4, MirrorChange::CopiedBack(312));
-    change(log, 4, MirrorChange::Resume { end: 312 });
     place(log, 4, 312, &[]);
 
     change(log, 4, MirrorChange::Release);

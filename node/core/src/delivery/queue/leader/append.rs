@@ -329,6 +329,7 @@ impl ServedLog {
         match self.context.node_logs().enqueue(&self.local, vec![batch], note) {
             Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
             Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
+            Err(Error::Rejected(AppendError::Id(refusal))) => Err(Unpublished::Id(refusal)),
             Err(Error::Unavailable(why)) => Err(Unpublished::Failed(why)),
             Err(error) => Err(Unpublished::Failed(error.to_string())),
         }
