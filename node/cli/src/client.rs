@@ -26,12 +26,12 @@ use wire::kafka::messages::{MetadataRequest, MetadataResponse, RequestBody, meta
 use wire::kafka::{ErrorCode, Str};
 
 pub use admin::{ConfigChange, ConfigEntry};
-pub use commits::{Commit, Commits, GroupAdmin, GroupType};
+pub use commits::{GroupAdmin, GroupType};
 pub use connection::{Connection, common_version};
 pub use consumer::{FetchLimits, Fetched, Position, UNPACKED_BYTES_MAX};
 pub use error::{Error, connect_hint};
-pub use extents::{Extent, TopicPartition};
-pub use group::Offsets;
+pub use extents::Bounds;
+pub use group::{Commit, Commits, Offsets};
 pub use login::{Credentials, Mechanism, Opened, Versions};
 pub use member::Member;
 pub use producer::Producer;
@@ -41,6 +41,9 @@ pub use transactions::OpenTransaction;
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(20), Duration::from_millis(200));
+
+/// A topic's name and a partition's index.
+pub type TopicPartition = (String, i32);
 
 /// A client of one cluster; cheap to clone.
 #[derive(Clone)]
@@ -63,8 +66,8 @@ type Link = tokio::sync::Mutex<Option<Arc<Connection>>>;
 struct View {
     brokers: BTreeMap<i32, String>,
     controller: Option<i32>,
-    leaders: BTreeMap<(String, i32), i32>,
-    leader_epochs: BTreeMap<(String, i32), i32>,
+    leaders: BTreeMap<TopicPartition, i32>,
+    leader_epochs: BTreeMap<TopicPartition, i32>,
     interruptions: u64,
 }
 

@@ -2,20 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use wire::kafka::ErrorCode;
-use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use wire::kafka::messages::offset_fetch::OffsetFetchRequestGroup;
-use wire::kafka::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse};
+use wire::kafka::messages::ListGroupsRequest;
 
-use super::{Client, Error, TopicPartition, text};
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Commit {
-    pub offset: i64,
-    pub metadata: String,
-}
-
-pub type Commits = BTreeMap<TopicPartition, Commit>;
+use super::group::{commit_request, fetch_commits};
+use super::{Client, Commits, Error};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupType {
@@ -74,58 +64,16 @@ impl GroupAdmin<'_> {
 
     /// What a group has committed in all topics. Commits of open transactions are left out.
     pub async fn commits(self, group: &str) -> Result<Commits, Error> {
-        self.fetch_commits(group, false).await
+        fetch_commits(self.0, group, None, false).await
     }
 
     /// Like [`Self::commits`], but fails with UNSTABLE_OFFSET_COMMIT while a transaction has commits of the group.
     pub async fn stable_commits(self, group: &str) -> Result<Commits, Error> {
-        self.fetch_commits(group, true).await
+        fetch_commits(self.0, group, None, true).await
     }
 
-    async fn fetch_commits(self, group: &str, require_stable: bool) -> Result<Commits, Error> {
-        let asked = OffsetFetchRequestGroup { group_id: text(group), topics: None, ..Default::default() };
-        let request = OffsetFetchRequest { groups: vec![asked], require_stable, ..Default::default() };
-        let read = |answer: OffsetFetchResponse| {
-            let answer = answer.groups.into_iter().next().ok_or(Error::NoLeader)?;
-            if answer.error_code != ErrorCode::GroupIdNotFound.code() {
-                Error::check(answer.error_code)?;
-            }
-            let mut commits = Commits::new();
-            for topic in answer.topics {
-                for partition in topic.partitions {
-                    Error::check(partition.error_code)?;
-                    if partition.committed_offset >= 0 {
-                        let metadata = partition.metadata.map(|metadata| metadata.to_string()).unwrap_or_default();
-                        let commit = Commit { offset: partition.committed_offset, metadata };
-                        commits.insert((topic.name.to_string(), partition.partition_index), commit);
-                    }
-                }
-            }
-            Ok(commits)
-        };
-        self.0.ask_coordinator(group, &request, read).await
-    }
-
-    /// Commits offsets of a group without members. They carry no leader epoch, which holds in only one cluster.
+    /// Commits offsets of a group without members.
     pub async fn commit_all(self, group: &str, commits: &Commits) -> Result<(), Error> {
-        let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
-        for ((topic, partition), commit) in commits {
-            by_topic.entry(topic).or_default().push(OffsetCommitRequestPartition {
-                partition_index: *partition,
-                committed_offset: commit.offset,
-                committed_leader_epoch: -1,
-                committed_metadata: Some(text(&commit.metadata)),
-                ..Default::default()
-            });
-        }
-        let topic =
-            |(name, partitions)| OffsetCommitRequestTopic { name: text(name), partitions, ..Default::default() };
-        let request = OffsetCommitRequest {
-            group_id: text(group),
-            generation_id_or_member_epoch: -1,
-            topics: by_topic.into_iter().map(topic).collect(),
-            ..Default::default()
-        };
-        self.0.send_commit(&request).await
+        self.0.send_commit(&commit_request(group, commits)).await
     }
 }

@@ -1,7 +1,7 @@
 //! Reads partitions by assignment, without a group. Owns nothing: positions belong to the caller.
 //! Invariant: only committed records are given out, and none below the asked offset, which the first batch may hold.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +22,10 @@ const PARTITION_BYTES: i32 = 4 << 20;
 pub(super) const READ_UNCOMMITTED: i8 = 0;
 pub(super) const READ_COMMITTED: i8 = 1;
 /// The replica id of a client. For any other id, Kafka ignores the isolation level and the high watermark.
-pub(super) const CONSUMER: i32 = -1;
+const CONSUMER: i32 = -1;
+/// The timestamps that stand for the start and the end of a log.
+pub(super) const EARLIEST: i64 = -2;
+pub(super) const LATEST: i64 = -1;
 
 /// The next offset to read of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,29 +106,43 @@ impl Client {
     async fn list_offset(&self, topic: &str, partition: i32, start: SeekTo, isolation_level: i8) -> Result<i64, Error> {
         let timestamp = match start {
             SeekTo::Offset(offset) => return Ok(offset),
-            SeekTo::Start => -2,
-            SeekTo::End => -1,
+            SeekTo::Start => EARLIEST,
+            SeekTo::End => LATEST,
             SeekTo::TimeMs(ms) => ms.max(0),
         };
-        let asked = ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
-        let named = ListOffsetsTopic { name: text(topic), partitions: vec![asked], ..Default::default() };
-        let request = ListOffsetsRequest {
-            replica_id: CONSUMER,
-            isolation_level,
-            topics: vec![named],
-            timeout_ms: 10_000,
-            ..Default::default()
-        };
-        let response = self.leader(topic, partition).await?.call(&request).await?;
-        let answer = response.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or(Error::NoLeader)?;
-        if Error::check(answer.error_code).is_err_and(|error| error.is_retriable()) {
-            self.forget_leader(topic, partition);
+        let address = self.leader_address(topic, partition).await?;
+        let key = (topic.to_owned(), partition);
+        let mut listed = self.list_offsets(&address, &[&key], timestamp, isolation_level).await?;
+        match listed.remove(&key).ok_or(Error::NoLeader)? {
+            Ok(..0) => Box::pin(self.list_offset(topic, partition, SeekTo::End, isolation_level)).await,
+            outcome => outcome.inspect_err(|_| self.forget_leader(topic, partition)),
         }
-        Error::check(answer.error_code)?;
-        if answer.offset < 0 {
-            return Box::pin(self.list_offset(topic, partition, SeekTo::End, isolation_level)).await;
+    }
+
+    /// Sends one ListOffsets request. An offset is negative if no record is as recent as `timestamp`.
+    pub(super) async fn list_offsets(
+        &self,
+        address: &str,
+        partitions: &[&TopicPartition],
+        timestamp: i64,
+        isolation_level: i8,
+    ) -> Result<BTreeMap<TopicPartition, Result<i64, Error>>, Error> {
+        let mut request =
+            ListOffsetsRequest { replica_id: CONSUMER, isolation_level, timeout_ms: 10_000, ..Default::default() };
+        let asked = |partition_index| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        for of_topic in partitions.chunk_by(|one, other| one.0 == other.0) {
+            let partitions = of_topic.iter().map(|(_, index)| asked(*index)).collect();
+            request.topics.push(ListOffsetsTopic { name: text(&of_topic[0].0), partitions, ..Default::default() });
         }
-        Ok(answer.offset)
+
+        let mut offsets = BTreeMap::new();
+        for topic in self.link(address).await?.call(&request).await?.topics {
+            for answer in topic.partitions {
+                let offset = Error::check(answer.error_code).map(|()| answer.offset);
+                offsets.insert((topic.name.to_string(), answer.partition_index), offset);
+            }
+        }
+        Ok(offsets)
     }
 
     /// Like [`Self::offset`], but retries through elections. An offset outside the log becomes the nearer end.
@@ -228,7 +245,7 @@ impl Client {
 
     /// Groups positions by the node that leads them now, so that each group is one fetch.
     pub async fn by_leader(&self, positions: Vec<Position>) -> Result<Vec<Vec<Position>>, Error> {
-        let mut groups: std::collections::BTreeMap<i32, Vec<Position>> = Default::default();
+        let mut groups: BTreeMap<i32, Vec<Position>> = Default::default();
         for position in positions {
             let key = (position.topic.clone(), position.partition);
             let known = self.0.view.lock().leaders.get(&key).copied();

@@ -2,32 +2,26 @@
 
 use std::collections::BTreeMap;
 
+use wire::kafka::messages::DeleteRecordsRequest;
 use wire::kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use wire::kafka::messages::{DeleteRecordsRequest, ListOffsetsRequest};
 
-use super::consumer::{CONSUMER, READ_COMMITTED, READ_UNCOMMITTED};
-use super::{Client, Error, text};
+use super::consumer::{EARLIEST, LATEST, READ_COMMITTED, READ_UNCOMMITTED};
+use super::{Client, Error, TopicPartition, text};
 
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
 const TIMEOUT_MS: i32 = 10_000;
 
-/// A topic's name and a partition's index.
-pub type TopicPartition = (String, i32);
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Extent {
+pub struct Bounds {
     pub start: i64,
     /// The last stable offset. It is below `end` while a transaction is open.
-    pub stable: i64,
+    pub stable_end: i64,
     /// The high watermark.
     pub end: i64,
 }
 
 impl Client {
     /// Leaves out each partition whose leader does not answer for it, and forgets that leader.
-    pub async fn extents(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, Extent>, Error> {
+    pub async fn extents(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, Bounds>, Error> {
         let unknown = partitions.iter().filter(|(topic, index)| self.known_leader_address(topic, *index).is_none());
         let mut unknown = Vec::from_iter(unknown.map(|(topic, _)| topic.as_str()));
         unknown.dedup();
@@ -53,8 +47,9 @@ impl Client {
                 outcome => outcome?,
             };
             for partition in led {
-                if let [Some(&start), Some(&stable), Some(&end)] = listed.each_ref().map(|all| all.get(partition)) {
-                    extents.insert(partition.clone(), Extent { start, stable, end });
+                let offsets = listed.each_ref().map(|all| all.get(partition)?.as_ref().ok().filter(|it| **it >= 0));
+                if let [Some(&start), Some(&stable_end), Some(&end)] = offsets {
+                    extents.insert(partition.clone(), Bounds { start, stable_end, end });
                 } else {
                     self.forget_leader(&partition.0, partition.1);
                 }
@@ -63,39 +58,8 @@ impl Client {
         Ok(extents)
     }
 
-    pub async fn extent(&self, partition: &TopicPartition) -> Result<Extent, Error> {
+    pub async fn extent(&self, partition: &TopicPartition) -> Result<Bounds, Error> {
         self.extents(std::slice::from_ref(partition)).await?.remove(partition).ok_or(Error::NoLeader)
-    }
-
-    async fn list_offsets(
-        &self,
-        address: &str,
-        partitions: &[&TopicPartition],
-        timestamp: i64,
-        isolation_level: i8,
-    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        let mut request =
-            ListOffsetsRequest { replica_id: CONSUMER, isolation_level, timeout_ms: TIMEOUT_MS, ..Default::default() };
-        for of_topic in partitions.chunk_by(|one, other| one.0 == other.0) {
-            let asked = of_topic.iter().map(|(_, index)| ListOffsetsPartition {
-                partition_index: *index,
-                timestamp,
-                ..Default::default()
-            });
-            request.topics.push(ListOffsetsTopic {
-                name: text(&of_topic[0].0),
-                partitions: asked.collect(),
-                ..Default::default()
-            });
-        }
-
-        let mut offsets = BTreeMap::new();
-        for topic in self.link(address).await?.call(&request).await?.topics {
-            for answer in topic.partitions.iter().filter(|answer| answer.error_code == 0 && answer.offset >= 0) {
-                offsets.insert((topic.name.to_string(), answer.partition_index), answer.offset);
-            }
-        }
-        Ok(offsets)
     }
 
     /// Deletes the records below `offset`.

@@ -13,10 +13,18 @@ use wire::kafka::messages::{
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
-use super::{Backoff, COMMAND_TIMEOUT, Client, Connection, Error, text};
+use super::{Backoff, COMMAND_TIMEOUT, Client, Connection, Error, TopicPartition, text};
 
 /// Offsets of one topic by partition.
 pub type Offsets = BTreeMap<i32, i64>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commit {
+    pub offset: i64,
+    pub metadata: String,
+}
+
+pub type Commits = BTreeMap<TopicPartition, Commit>;
 
 impl Client {
     /// A connection to the node that coordinates a group.
@@ -62,25 +70,13 @@ impl Client {
             partition_indexes: partitions.to_vec(),
             ..Default::default()
         };
-        let asked = OffsetFetchRequestGroup { group_id: text(group), topics: Some(vec![topics]), ..Default::default() };
-        let request = OffsetFetchRequest { groups: vec![asked], ..Default::default() };
-        let read = |answer: OffsetFetchResponse| {
-            let answer = answer.groups.into_iter().next().ok_or(Error::NoLeader)?;
-            Error::check(answer.error_code)?;
-            let mut offsets = Offsets::new();
-            for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
-                Error::check(partition.error_code)?;
-                let committed = (partition.committed_offset >= 0).then_some(partition.committed_offset);
-                offsets.extend(committed.map(|offset| (partition.partition_index, offset)));
-            }
-            Ok(offsets)
-        };
-        self.ask_coordinator(group, &request, read).await
+        let commits = fetch_commits(self, group, Some(vec![topics]), false).await?;
+        Ok(commits.into_iter().map(|((_topic, partition), commit)| (partition, commit.offset)).collect())
     }
 
     /// Commits offsets of a group without members.
     pub async fn commit(&self, group: &str, topic: &str, offsets: &Offsets) -> Result<(), Error> {
-        self.send_commit(&commit_request(group, topic, offsets)).await
+        self.send_commit(&commit_request(group, &commits_of(topic, offsets))).await
     }
 
     pub(super) async fn send_commit(&self, request: &OffsetCommitRequest) -> Result<(), Error> {
@@ -149,23 +145,58 @@ impl Client {
     }
 }
 
-/// An OffsetCommit request without a member id or generation.
-pub(super) fn commit_request(group: &str, topic: &str, offsets: &Offsets) -> OffsetCommitRequest {
-    let partition = |(index, offset): (&i32, &i64)| OffsetCommitRequestPartition {
-        partition_index: *index,
-        committed_offset: *offset,
-        committed_leader_epoch: -1,
-        ..Default::default()
+/// Without `topics`, returns the commits in all topics.
+pub(super) async fn fetch_commits(
+    client: &Client,
+    group: &str,
+    topics: Option<Vec<OffsetFetchRequestTopics>>,
+    require_stable: bool,
+) -> Result<Commits, Error> {
+    let asked = OffsetFetchRequestGroup { group_id: text(group), topics, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![asked], require_stable, ..Default::default() };
+    let read = |answer: OffsetFetchResponse| {
+        let answer = answer.groups.into_iter().next().ok_or(Error::NoLeader)?;
+        if answer.error_code != ErrorCode::GroupIdNotFound.code() {
+            Error::check(answer.error_code)?;
+        }
+        let mut commits = Commits::new();
+        for topic in answer.topics {
+            for partition in topic.partitions {
+                Error::check(partition.error_code)?;
+                if partition.committed_offset >= 0 {
+                    let metadata = partition.metadata.map(|metadata| metadata.to_string()).unwrap_or_default();
+                    let commit = Commit { offset: partition.committed_offset, metadata };
+                    commits.insert((topic.name.to_string(), partition.partition_index), commit);
+                }
+            }
+        }
+        Ok(commits)
     };
-    let topics = OffsetCommitRequestTopic {
-        name: text(topic),
-        partitions: offsets.iter().map(partition).collect(),
-        ..Default::default()
-    };
+    client.ask_coordinator(group, &request, read).await
+}
+
+pub(super) fn commits_of(topic: &str, offsets: &Offsets) -> Commits {
+    let commit = |offset| Commit { offset, metadata: String::new() };
+    offsets.iter().map(|(partition, offset)| ((topic.to_owned(), *partition), commit(*offset))).collect()
+}
+
+/// An OffsetCommit request without a member id or generation. It has no leader epochs, which hold in only one cluster.
+pub(super) fn commit_request(group: &str, commits: &Commits) -> OffsetCommitRequest {
+    let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
+    for ((topic, partition), commit) in commits {
+        by_topic.entry(topic).or_default().push(OffsetCommitRequestPartition {
+            partition_index: *partition,
+            committed_offset: commit.offset,
+            committed_leader_epoch: -1,
+            committed_metadata: Some(text(&commit.metadata)),
+            ..Default::default()
+        });
+    }
+    let topic = |(name, partitions)| OffsetCommitRequestTopic { name: text(name), partitions, ..Default::default() };
     OffsetCommitRequest {
         group_id: text(group),
         generation_id_or_member_epoch: -1,
-        topics: vec![topics],
+        topics: by_topic.into_iter().map(topic).collect(),
         ..Default::default()
     }
 }

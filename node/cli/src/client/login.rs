@@ -9,7 +9,7 @@ use node_core::config::Secret;
 use node_core::seams::{Net, Stream, TcpNet, tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::kafka::messages::{self, ApiVersionsRequest, MetadataRequest, RequestBody};
-use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest, SaslHandshakeResponse};
+use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use wire::kafka::{ErrorCode, Str};
 use wire::sasl::{Hash, Plain, scram};
 
@@ -31,18 +31,17 @@ pub struct Credentials {
     pub tls: Option<tls::Client>,
     /// A name and its password.
     pub user: Option<(String, Secret)>,
-    /// By default PLAIN under TLS and SCRAM-SHA-256 without it, or else a SCRAM mechanism that the broker offers.
+    /// By default PLAIN under TLS and SCRAM-SHA-256 without it.
     pub mechanism: Option<Mechanism>,
 }
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mechanism {
-    #[value(alias = "PLAIN")]
     Plain,
-    #[value(name = "scram-sha-256", alias = "SCRAM-SHA-256")]
+    #[value(name = "scram-sha-256")]
     ScramSha256,
-    #[value(name = "scram-sha-512", alias = "SCRAM-SHA-512")]
+    #[value(name = "scram-sha-512")]
     ScramSha512,
 }
 
@@ -82,35 +81,6 @@ impl Opened {
     /// # Errors
     /// The connection or the login fails.
     pub async fn new(address: &str, credentials: &Credentials) -> Result<Self, Error> {
-        let mut opened = Self::connect(address, credentials).await?;
-        let Some((name, password)) = &credentials.user else { return Ok(opened) };
-
-        let usual = if credentials.tls.is_some() { Mechanism::Plain } else { Mechanism::ScramSha256 };
-        let mut mechanism = credentials.mechanism.unwrap_or(usual);
-        let mut answer = opened.handshake(mechanism).await?;
-        if answer.error_code == ErrorCode::UnsupportedSaslMechanism.code() {
-            let offered = Vec::from_iter(answer.mechanisms.iter().map(Str::as_str));
-            let scram = [Mechanism::ScramSha512, Mechanism::ScramSha256];
-            let other = scram.into_iter().find(|other| offered.contains(&other.name()));
-            mechanism = other.filter(|_| credentials.mechanism.is_none()).ok_or_else(|| Error::Code {
-                code: ErrorCode::UnsupportedSaslMechanism,
-                message: Some(format!("the broker offers {}, but not {}", offered.join(", "), mechanism.name())),
-            })?;
-            // Kafka closes the connection after it has refused a mechanism.
-            opened = Self::connect(address, credentials).await?;
-            answer = opened.handshake(mechanism).await?;
-        }
-        Error::check(answer.error_code)?;
-
-        match mechanism {
-            Mechanism::Plain => opened.plain(name, password).await?,
-            Mechanism::ScramSha256 => opened.scram(Hash::Sha256, name, password).await?,
-            Mechanism::ScramSha512 => opened.scram(Hash::Sha512, name, password).await?,
-        }
-        Ok(opened)
-    }
-
-    async fn connect(address: &str, credentials: &Credentials) -> Result<Self, Error> {
         let failed = |cause| Error::Connect { address: address.to_owned(), cause };
         let stream = credentials.dial(address).await.map_err(failed)?;
         let mut opened = Self { stream, versions: Versions::new(), address: address.to_owned() };
@@ -120,6 +90,16 @@ impl Opened {
         Error::check(offered.error_code)?;
         opened.versions =
             offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+
+        let Some((name, password)) = &credentials.user else { return Ok(opened) };
+        let usual = if credentials.tls.is_some() { Mechanism::Plain } else { Mechanism::ScramSha256 };
+        let mechanism = credentials.mechanism.unwrap_or(usual);
+        opened.handshake(mechanism).await?;
+        match mechanism {
+            Mechanism::Plain => opened.plain(name, password).await?,
+            Mechanism::ScramSha256 => opened.scram(Hash::Sha256, name, password).await?,
+            Mechanism::ScramSha512 => opened.scram(Hash::Sha512, name, password).await?,
+        }
         Ok(opened)
     }
 
@@ -155,12 +135,15 @@ impl Opened {
         Ok(())
     }
 
-    async fn handshake(&mut self, mechanism: Mechanism) -> Result<SaslHandshakeResponse, Error> {
+    async fn handshake(&mut self, mechanism: Mechanism) -> Result<(), Error> {
         if !self.versions.contains_key(&(SaslHandshakeRequest::API as i16)) {
             return Err(Error::Unsupported("logins"));
         }
         let request = SaslHandshakeRequest { mechanism: Str::from_static(mechanism.name()), ..Default::default() };
-        self.call(1, &request).await
+        let answer = self.call(1, &request).await?;
+        let offered = Vec::from_iter(answer.mechanisms.iter().map(Str::as_str)).join(", ");
+        let hint = format!("cannot log in with {}, and the broker offers {offered}", mechanism.name());
+        Error::check_with(answer.error_code, (!offered.is_empty()).then_some(hint.as_str()))
     }
 
     async fn authenticate(&mut self, auth_bytes: Bytes) -> Result<Bytes, Error> {

@@ -10,7 +10,7 @@ use wire::kafka::messages::consumer_group_heartbeat::request::TopicPartitions;
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitRequest};
 use wire::kafka::{ErrorCode, Uuid};
 
-use super::group::commit_request;
+use super::group::{commit_request, commits_of};
 use super::{Client, Error, Offsets, text};
 
 /// Kafka's default `max.poll.interval.ms`.
@@ -109,7 +109,7 @@ impl Member {
         let request = OffsetCommitRequest {
             member_id: text(&self.id),
             generation_id_or_member_epoch: self.epoch,
-            ..commit_request(&self.group, &self.topic, positions)
+            ..commit_request(&self.group, &commits_of(&self.topic, positions))
         };
         match self.client.send_commit(&request).await {
             Ok(()) => self.committed.clone_from(positions),

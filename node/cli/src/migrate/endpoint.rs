@@ -32,7 +32,7 @@ pub struct SourceOptions {
     /// PEM file with the client certificate and private key for the source
     #[arg(long, env = "FLOTILLA_SOURCE_CERT", value_name = "FILE", global = true)]
     source_cert: Option<PathBuf>,
-    /// SASL mechanism of a Kafka source
+    /// SASL mechanism of a Kafka source [default: plain with TLS, otherwise scram-sha-256]
     #[arg(long, env = "FLOTILLA_SOURCE_MECHANISM", value_name = "NAME", ignore_case = true, global = true)]
     source_mechanism: Option<Mechanism>,
 }

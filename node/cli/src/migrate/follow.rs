@@ -14,7 +14,7 @@ use node_core::migrations::MigrationAction;
 use tokio::time::{Instant, sleep};
 
 use super::claim::{self, HEARTBEAT_INTERVAL, LEASE};
-use super::ledger::{Dismissed, Ledger, RETRY_DELAY, Stage};
+use super::ledger::{Dismissed, Ledger, RETRY_DELAY};
 use super::notes::{self, Claim, StopCause};
 use super::plan::{Plan, Survey};
 use super::report::Reporter;
@@ -59,7 +59,7 @@ pub async fn run<S: Source>(source: &S, ledger: &Ledger, rate: Option<u64>) -> R
 
 impl<S: Source> Follower<'_, S> {
     async fn keep_reporting(&self) -> Dismissed {
-        let mut reporter = Reporter::new();
+        let mut reporter = Reporter::default();
         loop {
             let (notes, report) = reporter.observe(&self.ledger.record(), self.plan.borrow().as_ref(), &self.board);
             let beat = async {
@@ -155,18 +155,17 @@ impl<S: Source> Follower<'_, S> {
             sleep(SURVEY_INTERVAL).await;
         }
         loop {
-            for planned in plan.logs.values().filter(|planned| planned.state.side == Stage::Source) {
-                if let Err(error) = Box::pin(self.source.define(Side::Flotilla, &planned.log)).await {
-                    self.board.wait_for(error.context(format!("the settings of {} are not copied", planned.log.name)));
-                }
-            }
+            self.copy_settings(plan, Side::Flotilla).await;
             sleep(SETTINGS_INTERVAL).await;
-
             // After the pause, a log whose clients have returned to the source is known to have stopped.
-            for planned in plan.logs.values().filter(|planned| planned.is_copied_from(Side::Flotilla)) {
-                if let Err(error) = Box::pin(self.source.define(Side::Source, &planned.log)).await {
-                    self.board.wait_for(error.context("settings are not copied back"));
-                }
+            self.copy_settings(plan, Side::Source).await;
+        }
+    }
+
+    async fn copy_settings(&self, plan: &Plan, to: Side) {
+        for (name, planned) in plan.logs.iter().filter(|(_, planned)| planned.is_copied_from(to.other())) {
+            if let Err(error) = Box::pin(self.source.define(to, &planned.log)).await {
+                self.board.wait_for(format!("the settings of {name} are not copied to {}: {error:#}", to.in_words()));
             }
         }
     }

@@ -109,7 +109,7 @@ impl Source for Kafka {
         Ok(())
     }
 
-    async fn copy_back(&self, ledger: &Ledger, partitions: &[Moved]) -> Outcomes<i64> {
+    async fn copy_back(&self, ledger: &Ledger, partitions: &[Moved]) -> Result<Outcomes<i64>> {
         back::copy(&self.sides, ledger, partitions).await
     }
 

@@ -18,7 +18,6 @@ use node_core::migrations::{
     StepResult, encode_steps,
 };
 use node_core::mirrors::MirrorStep;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -189,16 +188,6 @@ impl Ledger {
         drop(steps);
         let path = self.path("/steps");
         self.call(async |node| http::upload(node, &path, body.clone()).await).await
-    }
-
-    /// What the source last saved about the copy back of a partition.
-    pub fn checkpoint<T: DeserializeOwned>(&self, partition: &Partition) -> Result<Option<T>> {
-        Ok(self.record().note(&notes::checkpoint_key(partition)).map(serde_json::from_str).transpose()?)
-    }
-
-    pub async fn save_checkpoints<T: Serialize>(&self, values: &[(Partition, T)]) -> Result<()> {
-        let changes = values.iter().map(|(partition, value)| notes::set(notes::checkpoint_key(partition), value));
-        self.save(changes.collect()).await
     }
 
     fn add_fence(&self, changes: &mut Vec<NoteChange>) -> Option<u64> {

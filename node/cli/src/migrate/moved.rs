@@ -1,4 +1,4 @@
-//! Looks after the logs that have moved to Flotilla: drives the copy back, lets retention follow it, and watches the
+//! For the logs that have moved to Flotilla, runs the copy back, lets retention follow it, and watches the
 //! source for the records of a forgotten producer.
 
 use std::collections::BTreeMap;
@@ -56,9 +56,14 @@ async fn copy_back<S: Source>(
     observed_at: Instant,
 ) -> Result<bool> {
     let Session { source, ledger, board, plan, .. } = session;
+    let outcomes = Box::pin(source.copy_back(ledger, moved)).await.unwrap_or_else(|error| {
+        moved.iter().for_each(|moved| board.publish(&moved.partition, None));
+        board.wait_for(error);
+        BTreeMap::new()
+    });
     let mut steps = Vec::new();
     let mut has_more = false;
-    for (partition, outcome) in Box::pin(source.copy_back(ledger, moved)).await {
+    for (partition, outcome) in outcomes {
         let status = statuses[&partition];
         let held_from = status.mirror.and_then(|mirror| mirror.copied_back).unwrap_or(0);
         match outcome {

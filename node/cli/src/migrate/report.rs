@@ -20,27 +20,17 @@ const SAMPLES: usize = 30;
 /// An election should not raise a health finding.
 const OBSTACLE_DELAY: Duration = Duration::from_secs(10);
 
+#[derive(Default)]
 pub struct Reporter {
     lags: VecDeque<(Instant, u64)>,
-    unobstructed_at: Instant,
-    printed_at: Instant,
+    obstructed_since: Option<Instant>,
+    printed_at: Option<Instant>,
     printed_bytes: u64,
     printed_line: String,
     printed_problems: Vec<String>,
 }
 
 impl Reporter {
-    pub fn new() -> Self {
-        Self {
-            lags: VecDeque::new(),
-            unobstructed_at: Instant::now(),
-            printed_at: Instant::now(),
-            printed_bytes: 0,
-            printed_line: String::new(),
-            printed_problems: Vec::new(),
-        }
-    }
-
     pub fn observe(&mut self, record: &Migration, plan: Option<&Plan>, board: &Board) -> (Vec<NoteChange>, RunReport) {
         let nothing = plan.map(|_| 0);
         let mut report = RunReport { lag: nothing, lag_back: nothing, ..RunReport::default() };
@@ -74,10 +64,10 @@ impl Reporter {
             report.problems.push("the source lists no log that matches: check --only and the user's rights".to_owned());
         }
         self.print(&report, board);
-        match board.obstacle() {
-            Some(obstacle) if self.unobstructed_at.elapsed() > OBSTACLE_DELAY => report.problems.push(obstacle),
-            Some(_) => {}
-            None => self.unobstructed_at = Instant::now(),
+        if board.obstacle().is_none() {
+            self.obstructed_since = None;
+        } else if self.obstructed_since.get_or_insert_with(Instant::now).elapsed() > OBSTACLE_DELAY {
+            report.problems.extend(board.obstacle());
         }
 
         let mut changes = vec![notes::set(notes::LAGS, &lags), notes::set(notes::STOPPED, &stopped)];
@@ -100,19 +90,20 @@ impl Reporter {
     fn print(&mut self, report: &RunReport, board: &Board) {
         report.problems.iter().filter(|problem| !self.printed_problems.contains(problem)).for_each(output::warn);
         self.printed_problems.clone_from(&report.problems);
-        if self.printed_at.elapsed() < LINE_INTERVAL {
+        let elapsed = self.printed_at.get_or_insert_with(Instant::now).elapsed();
+        if elapsed < LINE_INTERVAL {
             return;
         }
 
         let bytes = board.copied_bytes.get();
-        let speed = ((bytes - self.printed_bytes) as f64 / self.printed_at.elapsed().as_secs_f64()) as u64;
+        let speed = ((bytes - self.printed_bytes) as f64 / elapsed.as_secs_f64()) as u64;
         let lag = lag_in_words(total_lag(report), report.remaining_seconds);
         let waiting = board.obstacle().map(|obstacle| format!("; waiting: {obstacle}")).unwrap_or_default();
         let line = format!("copied {} ({}/s), {lag}{waiting}", output::bytes(bytes), output::bytes(speed));
         if line != self.printed_line {
             output::note(&line);
         }
-        self.printed_at = Instant::now();
+        self.printed_at = Some(Instant::now());
         self.printed_bytes = bytes;
         self.printed_line = line;
     }

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use node_core::mirrors::PlacedBatch;
-use wire::kafka::batch::Batch;
+use wire::kafka::batch::{Batch, Record};
 
 use super::ledger::Ledger;
 pub use super::notes::{Partition, Side};
+pub use crate::client::Bounds;
+use crate::client::UNPACKED_BYTES_MAX;
 
 /// A topic or a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,14 +28,6 @@ pub struct Log {
     pub is_sparse: bool,
     /// `delete.retention.ms` of a compacted topic.
     pub tombstone_retention: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
-    pub start: i64,
-    /// Below `end` while a transaction is open.
-    pub stable_end: i64,
-    pub end: i64,
 }
 
 /// All committed records from the requested offset up to `next`. An offset without a record is a gap.
@@ -58,6 +52,11 @@ pub enum Fault {
     /// The source has records that did not come from Flotilla. The loop stops the log.
     #[error("the source was written after the cutover, from offset {offset}")]
     Diverged { offset: i64 },
+}
+
+pub fn records_of(batch: &Batch) -> Result<Vec<Record>, Fault> {
+    let records = batch.records(UNPACKED_BYTES_MAX).and_then(Iterator::collect);
+    records.map_err(|error| Fault::Record { offset: batch.header().base_offset, reason: error.to_string() })
 }
 
 /// A partition that is missing is tried again.
@@ -148,8 +147,8 @@ pub trait Source {
 
     /// Copies a bounded amount of new records to the source, and looks for foreign records there. Returns Flotilla's
     /// offset below which all records are verified at the source. Only one call for a partition runs at a time.
-    async fn copy_back(&self, _ledger: &Ledger, _partitions: &[Moved]) -> Outcomes<i64> {
-        Outcomes::new()
+    async fn copy_back(&self, _ledger: &Ledger, _partitions: &[Moved]) -> Result<Outcomes<i64>> {
+        Ok(Outcomes::new())
     }
 
     /// Drops what is cached about the copy back, because another process may have continued it.

@@ -14,8 +14,8 @@ use wire::kafka::batch::{Batch, BatchHeader, HEADER_BYTES, Record};
 
 use super::plan::all_bounds;
 use super::session::{PARTITIONS_PER_READ, POLL_INTERVAL, Session};
-use super::source::{Fault, Outcomes, Partition, Side, Source};
-use crate::client::{COMMAND_TIMEOUT, UNPACKED_BYTES_MAX};
+use super::source::{Fault, Outcomes, Partition, Side, Source, records_of};
+use crate::client::COMMAND_TIMEOUT;
 use crate::output::{self, Format};
 
 /// Which records one side may have deleted by its own rules.
@@ -108,7 +108,7 @@ fn is_identical(original: &Batch, copy: &Batch) -> bool {
     header == *copy.header() && original.bytes()[HEADER_BYTES..] == copy.bytes()[HEADER_BYTES..]
 }
 
-fn difference(original: Record, copy: Record) -> Option<&'static str> {
+pub fn difference(original: Record, copy: Record) -> Option<&'static str> {
     let parts = [
         (original.timestamp_ms == copy.timestamp_ms, "the times are different"),
         (original.key == copy.key, "the keys are different"),
@@ -120,9 +120,9 @@ fn difference(original: Record, copy: Record) -> Option<&'static str> {
 
 /// Decompresses one batch at a time.
 fn records(batches: &[Batch], range: &Range<i64>) -> impl Iterator<Item = Result<Record, Fault>> {
-    let unpack = |batch: &Batch| match batch.records(UNPACKED_BYTES_MAX).and_then(Result::<Vec<_>, _>::from_iter) {
+    let unpack = |batch: &Batch| match records_of(batch) {
         Ok(records) => records.into_iter().filter(|record| range.contains(&record.offset)).map(Ok).collect(),
-        Err(error) => vec![Err(Fault::Record { offset: batch.header().base_offset, reason: error.to_string() })],
+        Err(fault) => vec![Err(fault)],
     };
     batches.iter().take_while(|batch| batch.header().base_offset < range.end).flat_map(unpack)
 }

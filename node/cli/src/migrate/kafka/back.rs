@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use futures::{StreamExt, stream};
@@ -14,16 +13,15 @@ use wire::kafka::messages::MetadataRequest;
 use wire::kafka::messages::metadata::MetadataRequestTopic;
 
 use super::pairs::{self, Pair, Translation};
-use super::reader::{BatchReader, records_of};
-use super::sides::{Sides, bounds, key};
+use super::reader::BatchReader;
+use super::sides::{Sides, key};
 use super::transfer::{Checkpoint, Transfer};
 use crate::client::{COMMAND_TIMEOUT, Client, Error, text};
-use crate::migrate::ledger::Ledger;
-use crate::migrate::source::{Bounds, Fault, Moved, Outcomes, Partition, Side};
+use crate::migrate::ledger::{Ledger, RETRY_DELAY};
+use crate::migrate::source::{Bounds, Fault, Moved, Outcomes, Partition, Side, records_of};
 use crate::output::warn;
 
 const PARTITIONS_IN_FLIGHT: usize = 16;
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 const CACHED_RUNS_MAX: usize = 1 << 20;
 const CACHED_RANGES_MAX: usize = 4096;
 /// The bit of the operation Write among a topic's authorized operations (KIP-430).
@@ -47,42 +45,26 @@ pub async fn check_may_write(source: &Client, topics: &BTreeSet<String>) -> Resu
     Ok(())
 }
 
-pub async fn copy(sides: &Sides, ledger: &Ledger, moved: &[Moved]) -> Outcomes<i64> {
+pub async fn copy(sides: &Sides, ledger: &Ledger, moved: &[Moved]) -> Result<Outcomes<i64>> {
     // A checkpoint that is newer than the bounds would look like a truncated log.
-    let checkpoints = Vec::from_iter(moved.iter().map(|moved| Checkpoint::load(ledger, moved)));
-    let partitions = Vec::from_iter(moved.iter().map(|moved| moved.partition.clone()));
-    let mut at_source = bounds(&sides.source, &partitions).await;
-    let mut in_flotilla = bounds(&sides.flotilla, &partitions).await;
+    let stored: Vec<_> = moved.iter().map(|moved| Checkpoint::load(ledger, moved)).collect::<Result<_>>()?;
+    let keys = Vec::from_iter(moved.iter().map(|moved| key(&moved.partition)));
+    let at_source = &sides.source.extents(&keys).await?;
+    let in_flotilla = &sides.flotilla.extents(&keys).await?;
 
-    let changed = &Mutex::new(Vec::new());
-    let turns = partitions.iter().zip(checkpoints).map(|(partition, stored)| {
-        let origin = take(&mut in_flotilla, partition);
-        let destination = take(&mut at_source, partition);
-        let turn = async move {
-            let stored = stored?;
-            let checkpoint = stored.clone();
-            let mut transfer = Transfer { sides, ledger, partition, to: Side::Source, checkpoint, records: 0 };
-            let outcome = copy_partition(&mut transfer, origin?, destination?).await;
-            if transfer.checkpoint != stored {
-                changed.lock().push((partition.clone(), transfer.checkpoint));
-            }
-            outcome
+    let turns = moved.iter().zip(stored).map(|(Moved { partition, .. }, stored)| async move {
+        let checkpoint = stored.clone();
+        let mut transfer = Transfer { sides, ledger, partition, to: Side::Source, checkpoint, records: 0 };
+        let outcome = match in_flotilla.get(&key(partition)).zip(at_source.get(&key(partition))) {
+            Some((origin, destination)) => Box::pin(copy_partition(&mut transfer, *origin, *destination)).await,
+            None => Err(Error::NoLeader.into()),
         };
-        async move { (partition.clone(), Box::pin(turn).await) }
+        let change = (transfer.checkpoint != stored).then(|| transfer.note());
+        ((partition.clone(), outcome), change)
     });
-    let mut outcomes: Outcomes<i64> = stream::iter(turns).buffer_unordered(PARTITIONS_IN_FLIGHT).collect().await;
-
-    let changed = std::mem::take(&mut *changed.lock());
-    if !changed.is_empty()
-        && let Err(error) = ledger.save_checkpoints(&changed).await
-    {
-        outcomes.extend(changed.into_iter().map(|(partition, _)| (partition, Err(anyhow!("{error:#}").into()))));
-    }
-    outcomes
-}
-
-fn take(all: &mut Outcomes<Bounds>, partition: &Partition) -> Result<Bounds, Fault> {
-    all.remove(partition).unwrap_or_else(|| Err(Error::NoLeader.into()))
+    let (outcomes, changes): (_, Vec<_>) = stream::iter(turns).buffer_unordered(PARTITIONS_IN_FLIGHT).unzip().await;
+    ledger.save(changes.into_iter().flatten().collect()).await?;
+    Ok(outcomes)
 }
 
 async fn copy_partition(transfer: &mut Transfer<'_>, origin: Bounds, destination: Bounds) -> Result<i64, Fault> {
@@ -116,7 +98,7 @@ pub async fn append_late(sides: &Sides, ledger: &Ledger, to: Side, moved: &Moved
     let mut deadline = Instant::now() + COMMAND_TIMEOUT;
     loop {
         let outcome = Box::pin(late_turn(&mut transfer)).await;
-        transfer.save().await?;
+        ledger.save(vec![transfer.note()]).await?;
         match outcome {
             Ok(end) if transfer.flow().copied >= *goal.get_or_insert(end) => return Ok(transfer.records),
             Ok(_) => deadline = Instant::now() + COMMAND_TIMEOUT,
@@ -130,9 +112,8 @@ pub async fn append_late(sides: &Sides, ledger: &Ledger, to: Side, moved: &Moved
 /// Returns the end of the side that has the late records.
 async fn late_turn(transfer: &mut Transfer<'_>) -> Result<i64, Fault> {
     let Transfer { sides, partition, to, .. } = *transfer;
-    let only = std::slice::from_ref(partition);
-    let destination = take(&mut bounds(sides.client(to), only).await, partition)?;
-    let origin = take(&mut bounds(sides.opposite(to), only).await, partition)?;
+    let destination = sides.client(to).extent(&key(partition)).await?;
+    let origin = sides.client(to.other()).extent(&key(partition)).await?;
     if origin.stable_end < origin.end {
         return Err(
             anyhow!("a producer is still writing, or has a transaction open, at offset {}", origin.stable_end).into()

@@ -89,7 +89,7 @@ pub async fn list(client: &Client, only: &[String]) -> Result<Vec<Log>> {
 
 pub async fn define(sides: &Sides, to: Side, log: &Log) -> Result<()> {
     let name = log.name.as_str();
-    let entries = sides.opposite(to).topic_configs(name).await;
+    let entries = sides.client(to.other()).topic_configs(name).await;
     let mut configs = translate(&entries.with_context(|| format!("cannot read the configs of topic {name}"))?).configs;
     configs.retain(|(key, _)| to == Side::Flotilla || COPIED_BACK.contains(&key.as_str()));
 

@@ -34,10 +34,6 @@ impl Pair {
     pub fn on(self, side: Side) -> i64 {
         if side == Side::Source { self.source } else { self.flotilla }
     }
-
-    fn opposite(self, side: Side) -> i64 {
-        if side == Side::Source { self.flotilla } else { self.source }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,9 +86,9 @@ impl Pairs {
 
     /// The offset on side `to` for an offset of the other side.
     pub fn translate(&self, to: Side, offset: i64) -> Translation {
-        let index = self.later.partition_point(|pair| pair.opposite(to) <= offset);
+        let index = self.later.partition_point(|pair| pair.on(to.other()) <= offset);
         let lower = self.before(index);
-        let distance = offset - lower.opposite(to);
+        let distance = offset - lower.on(to.other());
         match self.later.get(index) {
             _ if distance <= 0 => Translation::Exact(lower.on(to) + distance),
             Some(upper) if upper.layout == Layout::Dense => Translation::Exact(lower.on(to) + distance),

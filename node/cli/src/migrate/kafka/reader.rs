@@ -8,8 +8,8 @@ use wire::compression::Compression;
 use wire::kafka::batch::{Batch, Record};
 
 use super::sides::{fault_at, position};
-use crate::client::{Backoff, Client, Error, Position, UNPACKED_BYTES_MAX};
-use crate::migrate::source::{Fault, Partition};
+use crate::client::{Backoff, Client, Error, Position};
+use crate::migrate::source::{Fault, Partition, records_of};
 
 const FETCH_BYTES: i32 = 1 << 20;
 /// How long a reader waits for an open transaction inside its range.
@@ -42,11 +42,6 @@ impl<'a> BatchReader<'a> {
         }
         Ok(self.fetched.pop_front())
     }
-}
-
-pub fn records_of(batch: &Batch) -> Result<Vec<Record>, Fault> {
-    let records = batch.records(UNPACKED_BYTES_MAX).and_then(Iterator::collect);
-    records.map_err(|error| fault_at(batch.header().base_offset, error.into()))
 }
 
 /// The records of a range that the other side still lacks.

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use wire::kafka::batch::{Batch, BatchHeader, NO_PRODUCER};
 use wire::kafka::{BatchError, ErrorCode};
 
-use crate::client::{Client, Error, Extent, FetchLimits, Fetched, Position, TopicPartition};
+use crate::client::{Client, Error, FetchLimits, Fetched, Position, TopicPartition};
 use crate::migrate::source::{Bounds, Chunk, Fault, Outcomes, Partition, Side};
 
 /// A fetch of many partitions still has room for a batch of the usual maximum size in each.
@@ -24,10 +24,6 @@ pub struct Sides {
 impl Sides {
     pub fn client(&self, side: Side) -> &Client {
         if side == Side::Source { &self.source } else { &self.flotilla }
-    }
-
-    pub fn opposite(&self, side: Side) -> &Client {
-        if side == Side::Source { &self.flotilla } else { &self.source }
     }
 }
 
@@ -64,7 +60,7 @@ pub fn position(partition: &Partition, offset: i64) -> Position {
 pub async fn bounds(client: &Client, partitions: &[Partition]) -> Outcomes<Bounds> {
     let extents = client.extents(&Vec::from_iter(partitions.iter().map(key))).await;
     let outcome = |partition: &Partition| match extents.as_ref().map(|extents| extents.get(&key(partition))) {
-        Ok(Some(&Extent { start, stable, end })) => Ok(Bounds { start, stable_end: stable, end }),
+        Ok(Some(bounds)) => Ok(*bounds),
         Ok(None) => Err(Fault::Retry(anyhow!("no leader reports the offsets of {partition}"))),
         Err(error) => Err(Fault::Retry(anyhow!("{error}"))),
     };

@@ -8,17 +8,19 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use node_core::migrations::NoteChange;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use wire::kafka::ErrorCode;
-use wire::kafka::batch::{Batch, BatchBuilder, Record};
+use wire::kafka::batch::{Batch, BatchBuilder};
 
 use super::pairs::{Layout, Pair, Pairs};
-use super::reader::{Backlog, BatchReader, records_of};
+use super::reader::{Backlog, BatchReader};
 use super::sides::{Sides, fault_at, key};
 use crate::client::Error;
 use crate::migrate::ledger::Ledger;
-use crate::migrate::source::{Bounds, Fault, Moved, Partition, Side};
+use crate::migrate::source::{Bounds, Fault, Moved, Partition, Side, records_of};
+use crate::migrate::{notes, verify};
 use crate::output::warn;
 
 /// A batch is closed at this size. Kafka's default limit is twice as much.
@@ -64,7 +66,8 @@ impl Checkpoint {
     /// Ignores the checkpoint of an earlier cutover.
     pub fn load(ledger: &Ledger, moved: &Moved) -> anyhow::Result<Self> {
         let end = moved.cutover_end;
-        let stored = ledger.checkpoint::<Self>(&moved.partition)?.filter(|stored| stored.pairs.cutover_end == end);
+        let stored = ledger.record().note(&notes::checkpoint_key(&moved.partition)).map(serde_json::from_str::<Self>);
+        let stored = stored.transpose()?.filter(|stored| stored.pairs.cutover_end == end);
         let flow = Flow { copied: end, checked: end, writer: None };
         Ok(stored.unwrap_or(Self { pairs: Pairs::new(end), back: flow, late: flow, keeps_source: false, start: 0 }))
     }
@@ -104,8 +107,9 @@ impl Transfer<'_> {
         if self.to == Side::Source { &mut self.checkpoint.back } else { &mut self.checkpoint.late }
     }
 
-    pub async fn save(&self) -> anyhow::Result<()> {
-        self.ledger.save_checkpoints(&[(self.partition.clone(), &self.checkpoint)]).await
+    /// The change that stores the checkpoint.
+    pub fn note(&self) -> NoteChange {
+        notes::set(notes::checkpoint_key(self.partition), &self.checkpoint)
     }
 
     /// Copies for one turn. The caller reads `destination` first, so that `origin` covers all that was copied there.
@@ -118,7 +122,7 @@ impl Transfer<'_> {
         self.flow().checked = flow.checked.max(destination.start);
         let reverse = if self.to == Side::Source { self.checkpoint.late } else { self.checkpoint.back };
         let range = flow.copied.max(origin.start)..origin.stable_end;
-        let batches = BatchReader::new(self.sides.opposite(self.to), self.partition, range);
+        let batches = BatchReader::new(self.sides.client(self.to.other()), self.partition, range);
         let mut backlog = Backlog::new(batches, reverse.writer.map(|writer| writer.id));
         self.read_back(&mut backlog, destination.end).await?;
 
@@ -210,7 +214,7 @@ impl Transfer<'_> {
         let (id, epoch) = self.sides.client(self.to).new_producer_id().await?;
         let writer = Writer { id, epoch, sequence: 0 };
         self.flow().writer = Some(writer);
-        self.save().await.inspect_err(|_| self.flow().writer = None)?;
+        self.ledger.save(vec![self.note()]).await.inspect_err(|_| self.flow().writer = None)?;
         Ok(writer)
     }
 }
@@ -229,18 +233,17 @@ async fn next_batch(backlog: &mut Backlog<'_>, records_max: usize) -> Result<Bat
 
 /// Takes the records of `batch` off the backlog, if the backlog begins with them.
 async fn take_if_equal(backlog: &mut Backlog<'_>, batch: &Batch) -> Result<bool, Fault> {
-    let is_equal = |original: &Record, copy: &Record| {
-        (batch.header().is_log_append_time() || original.timestamp_ms == copy.timestamp_ms)
-            && original.key == copy.key
-            && original.value == copy.value
-            && Iterator::eq(original.headers.clone(), copy.headers.clone())
-    };
     let copies = records_of(batch)?;
-    for (index, copy) in copies.iter().enumerate() {
-        if !backlog.get(index).await?.is_some_and(|(original, _)| is_equal(original, copy)) {
+    let count = copies.len();
+    for (index, mut copy) in copies.into_iter().enumerate() {
+        let Some((original, _)) = backlog.get(index).await? else { return Ok(false) };
+        if batch.header().is_log_append_time() {
+            copy.timestamp_ms = original.timestamp_ms;
+        }
+        if verify::difference(original.clone(), copy).is_some() {
             return Ok(false);
         }
     }
-    backlog.take(copies.len());
+    backlog.take(count);
     Ok(true)
 }
