@@ -6,7 +6,7 @@ from contextlib import closing
 
 from brokers import Kafka
 from harness import TIMEOUT_S, Flotilla, new_path, run_scenarios, scenario, session, until
-from kafka_sides import COMPACTED, QUICK_CLEANER, Migration, Side, change_byte, segment
+from kafka_sides import COMPACTED, QUICK_CLEANER, Migration, Side, change_byte, only_result, segment
 
 
 @scenario
@@ -90,6 +90,24 @@ def a_member_or_an_open_transaction_blocks_the_cutover(kafka: Kafka) -> None:
 
 
 @scenario
+def a_group_reads_an_excluded_topic_or_is_deleted(kafka: Kafka) -> None:
+    move = Migration(kafka, "partial")
+    move.fill("excluded")
+    move.mirror("partial")
+    for topic in ("excluded", "partial"):
+        move.old.commit("partial", topic, 5)
+    move.new.await_position("partial", "partial", 5)
+    move.refuses("cutover --group partial", "excluded", "--only")
+
+    move.run.kill()
+    assert move.entry("groups", "partial")
+    for side in (move.old, move.new):
+        only_result(side.admin.delete_consumer_groups(["partial"]))
+    move.run.start()
+    until("the migration has forgotten the group", lambda: not move.entry("groups", "partial"))
+
+
+@scenario
 def retention_overtakes_the_copy(kafka: Kafka) -> None:
     move = Migration(kafka, "overtaken")
     move.mirror("overtaken")
@@ -170,6 +188,31 @@ def flotilla_is_restored_to_before_the_cutover(kafka: Kafka) -> None:
     move.await_stop("restored.open")
     move.await_equal("restored.mirror")
     assert move.old.numbers("restored.open") == list(range(15))
+
+
+@scenario
+def a_restored_log_gets_its_own_lost_records_as_late_ones(kafka: Kafka) -> None:
+    """The operator chooses Flotilla before `run` has noticed that the source's copies have lost their originals."""
+    move = Migration(kafka, "orphans")
+    move.mirror("orphans")
+    move.do("cutover --topic orphans")
+    move.new.write("orphans", [10])
+    move.await_equal("orphans")
+    backup, data = map(new_path, ["backup", "restored"])
+    move.flotilla.cli("backup", backup)
+    move.new.write("orphans", range(11, 15))
+    move.await_equal("orphans")
+    move.run.kill()
+    move.flotilla.stop()
+
+    move.flotilla.cli("restore", backup, data)
+    move.flotilla = Flotilla(data=data)
+    move.new = Side(move.flotilla.kafka_config)
+    move.do("cutover --topic orphans --late")
+    move.start()
+    move.await_stop("orphans")
+    move.do("cutover --topic orphans --late")
+    assert move.new.numbers("orphans") == list(range(15))
 
 
 @scenario

@@ -132,6 +132,24 @@ def a_topic_that_returned_can_move_again(kafka: Kafka) -> None:
 
 
 @scenario
+def a_working_or_broken_copy_back_can_be_ended(kafka: Kafka) -> None:
+    move = cut_over(kafka, "ended", "ended.broken", "ended.other")
+    move.new.write("ended", range(10, 15))
+    move.new.commit("ended", "ended", 15)
+    move.old.await_position("ended", "ended", 15)
+    move.old.delete("ended.broken")
+    move.await_stop("ended.broken")
+
+    move.do("cutover --topic ended --topic ended.broken --no-rollback")
+    assert not move.entry("logs", "ended.broken")["copies_back"]
+    move.await_rounds(move.new, "ended.other", lambda: not move.entry("logs", "ended")["stopped"])
+    move.old.write("ended", [100])
+    assert "offset 15" in move.await_stop("ended")
+    move.do("cutover --topic ended --late")
+    assert move.new.numbers("ended") == [*range(15), 100]
+
+
+@scenario
 def retention_waits_for_the_copy_back_until_finish(kafka: Kafka) -> None:
     """Must be last, because it ends the broker."""
     move = cut_over(kafka, "held")

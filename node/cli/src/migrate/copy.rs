@@ -359,7 +359,7 @@ impl<S: Source> Lane<'_, S> {
         let first = plan.logs[&partition.log].entry.starts.get(partition.index as usize).copied().unwrap_or(0);
         let gap = Gap { partition: partition.index, from: end.max(first), to: from };
         if gap.from < gap.to && !source.trims_finished(&partition.log) {
-            ledger.save(vec![notes::set(notes::gap_key(partition, gap.from), &gap)]).await?;
+            ledger.save(vec![notes::add_gap(&ledger.record(), &partition.log, gap)]).await?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use node_core::migrations::{Migration, MigrationAction};
 use serde_json::json;
 
 use super::ledger::{Dismissed, Ledger};
-use super::notes::{self, Side, StopCause};
+use super::notes::{self, Side};
 use super::{claim, select_logs};
 use crate::output::{self, Format};
 
@@ -48,7 +48,7 @@ pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format
     }
     let logs = Vec::from_iter(notes::logs(record).into_keys());
     for log in &logs {
-        if !force && notes::stop(record, log).is_some_and(|stop| stop.cause == StopCause::Diverged) {
+        if !force && notes::has_diverged(record, log) {
             bail!("the source has late records of {log}: fetch them with `cutover --late`, or leave them with --force");
         }
     }

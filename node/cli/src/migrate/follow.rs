@@ -148,7 +148,7 @@ impl<S: Source> Follower<'_, S> {
         }
     }
 
-    /// Completes an interrupted decision, and keeps the settings of the passive side current.
+    /// Completes an interrupted decision, and then keeps the notes and the settings of the passive side current.
     async fn maintain(&self, plan: &Plan) -> Result<()> {
         while let Err(error) = self.ledger.act(MigrationAction::Align, Vec::new()).await {
             self.board.wait_for(error);
@@ -156,6 +156,9 @@ impl<S: Source> Follower<'_, S> {
         }
         loop {
             self.copy_settings(plan, Side::Flotilla).await;
+            if let Err(error) = Box::pin(positions::forget_deleted_groups(self.source, self.ledger)).await {
+                self.board.wait_for(error);
+            }
             sleep(SETTINGS_INTERVAL).await;
             // After the pause, a log whose clients have returned to the source is known to have stopped.
             self.copy_settings(plan, Side::Source).await;

@@ -113,6 +113,10 @@ impl Source for Kafka {
         back::copy(&self.sides, ledger, partitions).await
     }
 
+    fn expected_end(&self, ledger: &Ledger, moved: &Moved) -> Result<i64> {
+        Ok(transfer::Checkpoint::load(ledger, moved)?.pairs.last().source)
+    }
+
     fn forget(&self, log: &str) {
         self.translator.forget(log);
     }

@@ -36,11 +36,10 @@ pub async fn run<S: Source>(session: &Session<'_, S>) -> Result<()> {
 async fn watch<S: Source>(session: &Session<'_, S>, moved: &[Moved]) -> Result<()> {
     let partitions: Vec<Partition> = moved.iter().map(|moved| moved.partition.clone()).collect();
     let mut found = session.source.bounds(Side::Source, &partitions).await;
-    for Moved { partition, cutover_end } in moved {
+    for (partition, moved) in partitions.iter().zip(moved) {
+        let offset = session.source.expected_end(session.ledger, moved)?;
         match found.remove(partition) {
-            Some(Ok(bounds)) if bounds.end > *cutover_end => {
-                session.handle(partition, Fault::Diverged { offset: *cutover_end }).await?;
-            }
+            Some(Ok(bounds)) if bounds.end > offset => session.handle(partition, Fault::Diverged { offset }).await?,
             Some(Err(fault)) => session.handle(partition, fault).await?,
             _ => {}
         }

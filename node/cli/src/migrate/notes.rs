@@ -19,6 +19,8 @@ pub const LAGS: &str = "lags";
 pub const STOPPED: &str = "stopped";
 /// The logs that Flotilla had at the first cutover. Any later log is also created at the source.
 pub const EARLIER_LOGS: &str = "earlier_logs";
+/// Retention can overtake a slow copy again and again. The last gap of a partition then spans all later ones.
+const GAPS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
@@ -111,7 +113,10 @@ impl StopCause {
         match self {
             Self::Record => "Remove the cause, and restart `flotilla migrate run`".to_owned(),
             Self::Mismatch | Self::MissedTombstone => {
-                format!("To delete the mirror and copy it again, run `flotilla migrate abort --topic {log}`")
+                format!(
+                    "To delete a mirror and copy it again, run `flotilla migrate abort --topic {log}`. If the log has \
+                 moved, `cutover --no-rollback` ends its copy back"
+                )
             }
             Self::Diverged => format!(
                 "Choose a side: `flotilla migrate cutover --topic {log} --late` keeps Flotilla, and `rollback --late` \
@@ -135,10 +140,6 @@ pub fn stop_key(log: &str) -> String {
 /// The mirror has everything that the source had at this time.
 pub fn complete_ms_key(partition: &Partition) -> String {
     format!("log/{}/complete_ms/{}", partition.log, partition.index)
-}
-
-pub fn gap_key(partition: &Partition, from: i64) -> String {
-    format!("log/{}/gap/{}/{from}", partition.log, partition.index)
 }
 
 pub fn checkpoint_key(partition: &Partition) -> String {
@@ -197,8 +198,24 @@ pub fn stop(record: &Migration, log: &str) -> Option<Stop> {
     get(record, &stop_key(log))
 }
 
+pub fn has_diverged(record: &Migration, log: &str) -> bool {
+    stop(record, log).is_some_and(|stop| stop.cause == StopCause::Diverged)
+}
+
+/// Adds a gap to those of its partition. A gap that is found again after a kill replaces itself.
+pub fn add_gap(record: &Migration, log: &str, gap: Gap) -> NoteChange {
+    let key = format!("log/{log}/gaps/{}", gap.partition);
+    let mut gaps: Vec<Gap> = get(record, &key).unwrap_or_default();
+    let is_full = gaps.len() >= GAPS_MAX;
+    match gaps.last_mut() {
+        Some(last) if is_full || gap.from <= last.to => last.to = last.to.max(gap.to),
+        _ => gaps.push(gap),
+    }
+    set(key, &gaps)
+}
+
 pub fn gaps(record: &Migration, log: &str) -> Vec<Gap> {
-    below(record, &format!("log/{log}/gap/")).into_values().collect()
+    below::<Vec<Gap>>(record, &format!("log/{log}/gaps/")).into_values().flatten().collect()
 }
 
 pub fn conflicts(record: &Migration) -> BTreeMap<String, String> {

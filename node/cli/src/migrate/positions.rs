@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use node_core::migrations::NoteChange;
 use tokio::time::{Instant, sleep};
 
-use super::ledger::Stage;
+use super::ledger::{Ledger, Stage};
 use super::notes::{self, Written};
 use super::plan::all_bounds;
 use super::session::{POLL_INTERVAL, Session};
@@ -77,6 +77,25 @@ async fn copy<S: Source>(session: &Session<'_, S>, from: Side, surveyed_at: &Cel
         }
     }
     write(session, from.other(), &prepare(session, from.other(), &groups).await?).await
+}
+
+/// Deletes the notes of groups that neither side has any longer, so that short-lived groups do not fill the record.
+pub async fn forget_deleted_groups<S: Source>(source: &S, ledger: &Ledger) -> Result<()> {
+    let record = ledger.record();
+    if !S::HAS_WAY_BACK || record.note(notes::CLAIM).is_some() {
+        return Ok(());
+    }
+    let logs = notes::logs(&record).into_keys().collect();
+    let mut existing = source.positions(Side::Source, &logs).await?;
+    existing.extend(source.positions(Side::Flotilla, &logs).await?);
+
+    let mut keys = Vec::new();
+    for log in &logs {
+        for group in notes::readers(&record, log, Side::Source).iter().filter(|it| !existing.contains_key(*it)) {
+            keys.extend([notes::written_key(log, group), notes::conflict_key(group)]);
+        }
+    }
+    ledger.save(keys.into_iter().map(notes::unset).collect()).await
 }
 
 pub async fn read<S: Source>(session: &Session<'_, S>, side: Side) -> Result<Groups> {

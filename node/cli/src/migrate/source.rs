@@ -151,6 +151,11 @@ pub trait Source {
         Ok(Outcomes::new())
     }
 
+    /// The offset at the source from which records are late, if nothing more is copied back.
+    fn expected_end(&self, _ledger: &Ledger, moved: &Moved) -> Result<i64> {
+        Ok(moved.cutover_end)
+    }
+
     /// Drops what is cached about the copy back, because another process may have continued it.
     fn forget(&self, _log: &str) {}
 

@@ -123,11 +123,24 @@ impl<S: Source> Switch<'_, S> {
             return Ok(logs);
         }
         let record = self.ledger.record();
-        let all = notes::logs(&record).into_keys().collect();
+        let migrated = notes::logs(&record);
+        let mut all: BTreeSet<String> = migrated.keys().cloned().collect();
+        if self.request.to == Side::Flotilla && !self.pending_groups().is_empty() {
+            let listed = self.retry(async || self.source.logs(Side::Source, &[]).await).await?;
+            all.extend(listed.into_iter().map(|log| log.name));
+        }
         let theirs = self.retry(async || self.source.positions(Side::Source, &all).await).await?;
         let ours = self.retry(async || self.source.positions(Side::Flotilla, &all).await).await?;
         for group in &self.request.set.groups {
             let partitions = Vec::from_iter(theirs.get(group).into_iter().chain(ours.get(group)).flatten());
+            // The position would never be copied, so the group would reset if the log joined later.
+            for Partition { log, .. } in theirs.get(group).into_iter().flat_map(BTreeMap::keys) {
+                ensure!(
+                    migrated.contains_key(log),
+                    "group {group} also reads {log}, which is not in the migration: add the topic to --only, or \
+                     delete the group's offsets of that topic at the source"
+                );
+            }
             let has_moved = record.groups.contains_key(group);
             ensure!(has_moved || !partitions.is_empty(), "group {group} has no position in a log of the migration");
             ensure!(
@@ -149,15 +162,20 @@ impl<S: Source> Switch<'_, S> {
             Box::pin(self.append_late()).await?;
         }
 
-        let plan = self.plan().await?;
-        let session = self.session(&plan);
         let mut changes = Vec::new();
         if !self.pending_logs().is_empty() || !self.pending_groups().is_empty() {
+            let plan = self.plan().await?;
+            let session = self.session(&plan);
             changes = tokio::select! {
                 changes = Box::pin(self.hand_over(&session)) => changes?,
                 Err(error) = Box::pin(copy::run(&session)) => return Err(error),
                 Err(error) = Box::pin(moved::run(&session)) => return Err(error),
             };
+        } else if self.request.copies_back
+            || self.logs.keys().any(|log| notes::has_diverged(&self.ledger.record(), log))
+        {
+            // A repeated command fails for a stopped log. But `--no-rollback` must be able to end a broken copy back.
+            self.plan().await?;
         }
 
         let Request { to, set, copies_back, .. } = self.request;

@@ -124,6 +124,9 @@ async fn late_turn(transfer: &mut Transfer<'_>) -> Result<i64, Fault> {
         let Checkpoint { pairs, late, keeps_source, .. } = &mut transfer.checkpoint;
         *keeps_source = false;
         late.copied = late.copied.max(pairs.last().source);
+        if late.copied < origin.start {
+            warn(format!("the source has already deleted any late records of {partition} below {}", origin.start));
+        }
         // Only an interrupted command can have left records to read back, and the copy back has not passed those.
         if late.writer.is_none() {
             late.checked = destination.end;

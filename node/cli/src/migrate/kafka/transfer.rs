@@ -160,6 +160,10 @@ impl Transfer<'_> {
                     self.advance(backlog, header.record_count);
                     continue;
                 }
+                if self.to == Side::Source {
+                    // `cutover --late` may have skipped this batch as a copy, although a restored Flotilla lacks it.
+                    self.checkpoint.late.copied = self.checkpoint.late.copied.min(header.base_offset);
+                }
                 return Err(self.give_up_writer());
             }
 
