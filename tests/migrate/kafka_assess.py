@@ -61,7 +61,7 @@ def topics_groups_transactions_and_sizes_are_reported(kafka: Kafka) -> None:
     assert {"topic orders", "topic invoices", "group billing"} <= named(report, "fits"), report
     assert named(report, "unknown") == {"topic hidden", "clients all"}, report
     [moving] = report["move_together"]
-    assert moving["members"] == ["topic invoices", "topic orders", "transactional id checkout"]
+    assert moving == ["topic invoices", "topic orders", "transactional id checkout"]
     usage = report["usage"]
     assert (usage["partitions"], usage["messages"], usage["bytes_per_second"]) == (4, 100, 0), usage
     assert 100_000 < usage["bytes"] < 110_000 and report["estimate"]["disk_bytes_per_node"] > 1 << 30, report

@@ -226,6 +226,8 @@ def the_dry_run_only_reads_and_names_what_does_not_fit(site: Site) -> None:
 
     blind = dry_run("survey", "--source-user", "reader")
     assert "the virtual host survey" in findings(blind, "unknown") and blind["usage"]["bytes"] is None, blind
+    refusal = site.flotilla.cli(*site.command("survey", "--source-user", "reader"), status=1, env=site.env)
+    assert "survey cannot be read" in refusal, refusal
     site.old.api("PUT", "permissions/survey/reader", {"configure": "", "write": "", "read": ""})
     before = site.old.api("GET", "definitions")
     for user in ("reader", site.flotilla.user):
@@ -234,7 +236,7 @@ def the_dry_run_only_reads_and_names_what_does_not_fit(site: Site) -> None:
         assert "default delivery limit" in changes["quorum"] and "length limit" in changes["short"], changes
         assert "expires" in changes["brief"] and {"plain", "limit"} <= findings(report, "fits").keys(), report
         assert ("users, permissions and parameters" in findings(report, "unknown")) == (user == "reader")
-        assert [len(moving["members"]) for moving in report["move_together"]] == [3], report
+        assert [len(moving) for moving in report["move_together"]] == [3], report
         assert report["usage"]["bytes"] == report["usage"]["messages"] == 3, report
     assert site.old.api("GET", "definitions") == before
     assert not site.old.peek("survey", "plain", 3)[0][0].redelivered
@@ -281,6 +283,7 @@ def messages_keep_their_keys_and_properties_in_both_directions(site: Site) -> No
         (site.old if side is site.new else site.new).await_messages("shapes", "ranked", 0)
     until("the limit is lifted", lambda: site.old.queue("shapes", odd).get("delivery_limit") == "unlimited")
     assert "ranked: 3 in RabbitMQ, 0 in Flotilla, running, to RabbitMQ" in script.run("status")
+    script.run("cutover")  # The script accepts its own operator policy.
 
     script.run("stop")
     for side in (site.old, site.new):
@@ -317,6 +320,21 @@ def a_full_expiring_or_deleted_destination_loses_nothing(site: Site) -> None:
     site.script("limits", "--only", "full").run("cutover")
     assert bodies(site.new.peek("limits", "full", 1)) == "d"
     script.run("stop")
+
+
+@scenario
+def a_shovel_that_could_drop_or_skip_messages_is_refused(site: Site) -> None:
+    stream = {"x-queue-type": "stream"}
+    site.declare("risks", {"strict": QUORUM | {"x-delivery-limit": 2}, "ruled": QUORUM, "log1": stream, "log2": stream})
+    site.old.api("PUT", "operator-policies/risks/rule", {"pattern": "ruled", "definition": {"message-ttl": 600_000}})
+    until("the policy applies", lambda: site.old.queue("risks", "ruled").get("operator_policy"))
+    assert "second stream" in site.script("risks", "--only", "log*").run("cutover", status=1, STREAM_OFFSET="3")
+    for queue in ("strict", "ruled"):
+        script = site.script("risks", "--only", queue)
+        assert "delivery limit" in script.run("cutover", status=1)
+        assert site.old.names("parameters/shovel/risks") == []
+        script.run("cutover", ACCEPT_DELIVERY_LIMIT="1")
+        script.run("stop")
 
 
 @scenario

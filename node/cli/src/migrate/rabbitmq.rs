@@ -5,7 +5,6 @@
 mod assess;
 mod import;
 mod inventory;
-mod management;
 mod script;
 
 use std::process::ExitCode;
@@ -17,8 +16,7 @@ use super::Context;
 use super::args::Verb;
 use crate::output;
 pub use assess::assess;
-use inventory::{Inventory, is_movable, label};
-use management::Management;
+use inventory::{Inventory, USERS_REMEDY, VHOST_REMEDY, is_movable, label, management_api};
 
 pub async fn run(context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
     let Verb::Run(run) = verb else {
@@ -28,18 +26,23 @@ pub async fn run(context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
             context.source.url
         );
     };
-    let management = Management::new(&context.source, run.source_http.as_deref())?;
-    let inventory = Inventory::read(&management, &context.source.path, &run.only).await?;
+    ensure!(context.rate.is_none(), "--rate cannot limit RabbitMQ's shovel: remove the option");
+    let api = management_api(&context.source, run.source_http.as_deref())?;
+    let inventory = Inventory::read(&api, &context.source.path, &run.only).await?;
     ensure!(
         inventory.left_behind.is_empty(),
         "nothing was imported. An exchange must move with all its queues, so --only must also select: {}",
         inventory.left_behind.join(", ")
     );
-    for (what, remedy) in &inventory.unreadable {
-        output::warn(format!("the source user cannot read {what}, which the import therefore lacks. {remedy}"));
+    // An exchange that is imported without its bindings would drop every message.
+    if let Some(vhost) = inventory.hidden_vhosts.first() {
+        bail!("nothing was imported, because the virtual host {vhost} cannot be read. {VHOST_REMEDY}");
+    }
+    if inventory.lacks_users {
+        output::warn(format!("users, permissions and parameters cannot be read, and are not imported. {USERS_REMEDY}"));
     }
 
-    let script = script::write(context, &management, &inventory).await?;
+    let script = script::write(context, &api, &inventory).await?;
     Box::pin(import::import(&context.admin, &inventory.definitions)).await?;
     for queue in inventory.queues.iter().filter(|queue| !is_movable(queue) && queue["exclusive"] != true) {
         output::warn(format!("the queue {} gets no shovel, because it is transient or auto-delete", label(queue)));

@@ -1,15 +1,16 @@
 //! The report of a dry run, as text and as JSON. Invariants: every item that does not fit has a remedy, an object with
 //! any other verdict is not listed as fitting, and the exit code is 1 exactly if an item blocks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::process::ExitCode;
 
 use model::limits::TOPICS_MAX;
 use node_core::config::Limits;
 use serde::Serialize;
+use serde_json::json;
 
-use super::sets::{MovingSet, MovingSets};
+use super::sets::MovingSets;
 use super::sizing::{Estimate, Usage};
 use crate::output::{self, Format, escape};
 
@@ -41,17 +42,9 @@ pub struct Report {
     source: String,
     items: BTreeSet<Item>,
     sets: MovingSets,
+    /// Why the members of the sets move together.
+    set_reasons: BTreeSet<&'static str>,
     pub usage: Usage,
-}
-
-#[derive(Serialize)]
-struct Printed<'a> {
-    source: &'a str,
-    summary: BTreeMap<Verdict, usize>,
-    items: Vec<&'a Item>,
-    move_together: Vec<&'a MovingSet>,
-    usage: &'a Usage,
-    estimate: Estimate,
 }
 
 impl Report {
@@ -82,16 +75,25 @@ impl Report {
     }
 
     /// The members, such as `stream orders`, must move in one cutover. Sets with a common member are merged.
-    pub fn together(&mut self, members: impl IntoIterator<Item = String>, reason: impl Display) {
-        self.sets.join(members.into_iter().collect(), reason.to_string());
+    pub fn together(&mut self, members: impl IntoIterator<Item = String>, reason: &'static str) {
+        self.sets.join(&Vec::from_iter(members));
+        self.set_reasons.insert(reason);
     }
 
     /// Prints the report and returns the exit code. `copy_rate` is the limit of the copy in bytes per second.
     pub fn print(mut self, format: Format, copy_rate: Option<u64>) -> anyhow::Result<ExitCode> {
         self.check_limits();
-        let printed = self.printed(copy_rate);
-        output::print(format, &printed, |printed| printed.text())?;
-        Ok(if printed.summary[&Verdict::Blocks] > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+        let estimate = Estimate::new(&self.usage, copy_rate);
+        let json = json!({
+            "source": self.source,
+            "items": self.listed(),
+            "move_together": self.sets.list(),
+            "usage": self.usage,
+            "estimate": estimate,
+        });
+        output::print(format, &json, |_| self.text(&estimate))?;
+        let is_blocked = self.items.iter().any(|item| item.verdict == Verdict::Blocks);
+        Ok(if is_blocked { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 
     fn add(&mut self, verdict: Verdict, kind: &str, name: &dyn Display, reason: &dyn Display, remedy: &dyn Display) {
@@ -113,44 +115,32 @@ impl Report {
         }
     }
 
-    fn printed(&self, copy_rate: Option<u64>) -> Printed<'_> {
-        let verdicts = [Verdict::Blocks, Verdict::Unknown, Verdict::Changes, Verdict::Fits];
-        let mut summary = BTreeMap::from(verdicts.map(|verdict| (verdict, 0)));
-        let mut items = Vec::new();
+    /// Omits the verdict "fits", which sorts last, for an object that has another verdict.
+    fn listed(&self) -> Vec<&Item> {
         let mut seen = BTreeSet::new();
-        // The objects that fit come last.
-        for item in &self.items {
-            let is_first = seen.insert((&item.kind, &item.name));
-            if is_first || item.verdict != Verdict::Fits {
-                *summary.entry(item.verdict).or_default() += 1;
-                items.push(item);
-            }
-        }
-        let estimate = Estimate::new(&self.usage, copy_rate);
-        Printed { source: &self.source, summary, items, move_together: self.sets.list(), usage: &self.usage, estimate }
+        self.items.iter().filter(|&it| seen.insert((&it.kind, &it.name)) || it.verdict != Verdict::Fits).collect()
     }
-}
 
-impl Printed<'_> {
-    fn text(&self) -> String {
+    fn text(&self, estimate: &Estimate) -> String {
+        let items = self.listed();
         let mut text = format!("Dry run of {}\n", escape::line(&self.source));
-        for section in self.items.chunk_by(|one, next| one.verdict == next.verdict) {
+        for section in items.chunk_by(|one, next| one.verdict == next.verdict) {
             text += &format!("\n{:?}\n", section[0].verdict);
             let are_alike = |a: &&Item, b: &&Item| a.kind == b.kind && a.reason == b.reason && a.remedy == b.remedy;
             text.extend(section.chunk_by(are_alike).map(paragraph));
         }
 
-        if !self.move_together.is_empty() {
+        if !self.set_reasons.is_empty() {
             text += "\nMove together\n";
+            text.extend(self.set_reasons.iter().map(|reason| format!("  {reason}\n")));
         }
-        for set in &self.move_together {
-            let members: Vec<String> = set.members.iter().map(escape::line).collect();
-            text += &format!("  {}\n", members.join(", "));
-            text.extend(set.reasons.iter().map(|reason| format!("    {}\n", escape::line(reason))));
+        for set in self.sets.list() {
+            text += &format!("    {}\n", Vec::from_iter(set.iter().map(escape::line)).join(", "));
         }
 
-        let counts: Vec<String> = self.summary.iter().map(|(verdict, count)| format!("{verdict:?}: {count}")).collect();
-        format!("{text}\n{}\n{}\n", self.estimate.text(self.usage), counts.join(". "))
+        let count = |verdict| format!("{verdict:?}: {}", items.iter().filter(|item| item.verdict == verdict).count());
+        let counts = [Verdict::Blocks, Verdict::Unknown, Verdict::Changes, Verdict::Fits].map(count);
+        format!("{text}\n{}\n{}\n", estimate.text(&self.usage), counts.join(". "))
     }
 }
 
@@ -188,7 +178,7 @@ mod tests {
         report.blocks("topic", "b", "Too large", "Split it.");
         report.blocks("topic", "a", "Too large.", "Split it.");
 
-        let text = report.printed(None).text();
+        let text = report.text(&Estimate::new(&report.usage, None));
         assert!(text.contains("Blocks\n  topic: a, b\n    Too large.\n    Remedy: Split it.\n\nFits\n  topic: c\n"));
         assert!(text.ends_with("Blocks: 2. Unknown: 0. Changes: 0. Fits: 1\n"), "{text}");
     }

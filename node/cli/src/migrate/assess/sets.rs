@@ -2,44 +2,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
-#[derive(Debug, Default, Serialize)]
-pub struct MovingSet {
-    pub members: BTreeSet<String>,
-    pub reasons: BTreeSet<String>,
-}
-
 #[derive(Debug, Default)]
 pub struct MovingSets {
-    /// A set that was merged into another stays here, empty.
-    sets: Vec<MovingSet>,
-    index_of: BTreeMap<String, usize>,
+    /// An undirected graph, whose connected components are the sets.
+    neighbors: BTreeMap<String, Vec<String>>,
 }
 
 impl MovingSets {
     /// Adds a set, and merges it with the sets that have one of its members.
-    pub fn join(&mut self, members: Vec<String>, reason: String) {
-        let overlapping: BTreeSet<usize> = members.iter().filter_map(|name| self.index_of.get(name).copied()).collect();
-        let largest = overlapping.iter().copied().max_by_key(|index| self.sets[*index].members.len());
-        let target = largest.unwrap_or_else(|| {
-            self.sets.push(MovingSet::default());
-            self.sets.len() - 1
-        });
-
-        let mut added = members;
-        for index in overlapping.into_iter().filter(|index| *index != target) {
-            let merged = std::mem::take(&mut self.sets[index]);
-            added.extend(merged.members);
-            self.sets[target].reasons.extend(merged.reasons);
+    pub fn join(&mut self, members: &[String]) {
+        for member in members {
+            self.neighbors.entry(member.clone()).or_default().push(members[0].clone());
+            self.neighbors.entry(members[0].clone()).or_default().push(member.clone());
         }
-        self.index_of.extend(added.iter().map(|name| (name.clone(), target)));
-        self.sets[target].members.extend(added);
-        self.sets[target].reasons.insert(reason);
     }
 
-    pub fn list(&self) -> Vec<&MovingSet> {
-        self.sets.iter().filter(|set| !set.members.is_empty()).collect()
+    pub fn list(&self) -> Vec<BTreeSet<String>> {
+        let mut unvisited = self.neighbors.clone();
+        let mut sets = Vec::new();
+        while let Some((first, mut reached)) = unvisited.pop_first() {
+            let mut set = BTreeSet::from([first]);
+            while let Some(member) = reached.pop() {
+                reached.extend(unvisited.remove(&member).unwrap_or_default());
+                set.insert(member);
+            }
+            sets.push(set);
+        }
+        sets
     }
 }
 
@@ -51,9 +40,9 @@ mod tests {
     fn sets_with_a_common_member_merge() {
         let mut sets = MovingSets::default();
         for members in ["ab", "cd", "xy", "bc", "ae"] {
-            sets.join(members.chars().map(String::from).collect(), "reason".to_owned());
+            sets.join(&Vec::from_iter(members.chars().map(String::from)));
         }
-        let listed: Vec<String> = sets.list().iter().map(|set| set.members.iter().cloned().collect()).collect();
+        let listed: Vec<String> = sets.list().into_iter().map(String::from_iter).collect();
         assert_eq!(listed, ["abcde", "xy"]);
     }
 }

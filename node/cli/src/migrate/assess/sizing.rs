@@ -6,7 +6,6 @@ use serde::Serialize;
 use crate::output;
 
 const MIB: u64 = 1 << 20;
-const NODES: u64 = 3;
 const DISK_PERCENT: u64 = 160;
 const DISK_BASE_BYTES: u64 = 1024 * MIB;
 const MEMORY_BASE_BYTES: u64 = 512 * MIB;
@@ -37,7 +36,6 @@ pub struct Usage {
 
 #[derive(Debug, Serialize)]
 pub struct Estimate {
-    nodes: u64,
     disk_bytes_per_node: Option<u64>,
     memory_bytes_per_node: u64,
     assumed_copy_bytes_per_second: u64,
@@ -63,7 +61,6 @@ impl Estimate {
         let speed = copy_rate.unwrap_or(ASSUMED_BYTES_PER_SECOND);
         let gain = speed.saturating_sub(usage.bytes_per_second.unwrap_or(0));
         Self {
-            nodes: NODES,
             disk_bytes_per_node: retained.map(|bytes| bytes.saturating_mul(DISK_PERCENT) / 100 + DISK_BASE_BYTES),
             memory_bytes_per_node: memory.into_iter().fold(MEMORY_BASE_BYTES, u64::saturating_add),
             assumed_copy_bytes_per_second: speed,
@@ -74,10 +71,9 @@ impl Estimate {
     pub fn text(&self, usage: &Usage) -> String {
         let size = |bytes: Option<u64>| output::known(bytes.map(output::bytes));
         let speed = output::bytes(self.assumed_copy_bytes_per_second);
-        let time = match (self.copy_seconds, usage.bytes) {
-            (Some(seconds), _) => {
-                format!("{}, assuming {speed}/s", output::counted(seconds.div_ceil(60).max(1), "minute"))
-            }
+        let minutes = self.copy_seconds.map(|seconds| output::counted(seconds.div_ceil(60).max(1), "minute"));
+        let time = match (minutes, usage.bytes) {
+            (Some(minutes), _) => format!("{minutes}, assuming {speed}/s"),
             (None, Some(_)) => format!("a copy at {speed}/s never catches up with the clients"),
             (None, None) => output::UNKNOWN.to_owned(),
         };
@@ -90,7 +86,7 @@ impl Estimate {
             ("  memory per node", format!("at least {}", output::bytes(self.memory_bytes_per_node))),
             ("  copying time", time),
         ]);
-        format!("Estimate for {} nodes, without a margin for growth\n{rows}", self.nodes)
+        format!("Estimate for 3 nodes, without a margin for growth\n{rows}")
     }
 }
 

@@ -36,8 +36,6 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     let brokers = metadata.brokers.iter().map(|broker| broker.node_id).collect();
     let report = Report::new(format!("Kafka at {addresses}"));
     let mut survey = Survey { source, brokers, only: &run.only, report, may_be_tiered: false };
-    let first_sizes = survey.sizes().await;
-    let sampled = Instant::now();
 
     let node = Box::pin(TemporaryNode::start()).await?;
     let trial = Client::new(&node.kafka);
@@ -63,16 +61,13 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
         survey.report.unknown("transactional id", "all", format!("They cannot be listed: {}", cause(&error)), remedy);
     }
     Box::pin(rights::assess(&mut survey.report, &survey.source, &node.admin, run.acl_file.as_deref())).await?;
-    if let Err(error) = Box::pin(survey.measure(&partitions, first_sizes, sampled)).await {
+    if let Err(error) = Box::pin(survey.measure(&partitions)).await {
         let reason = format!("The sizes cannot be read, and topics or groups may be hidden: {}", cause(&error));
         survey.report.unknown("cluster", "sizes", reason, DESCRIBE_CLUSTER);
     }
-    survey.report.unknown(
-        "clients",
-        "all",
-        "Kafka does not show how clients authenticate, or which applications produce to a topic.",
-        "Check that each client can use PLAIN, SCRAM or a certificate. Move all producers of a topic together.",
-    );
+    let reason = "Kafka does not show how clients authenticate, or which applications produce to a topic.";
+    let remedy = "Check that Flotilla supports each client's login method. Move all producers of a topic together.";
+    survey.report.unknown("clients", "all", reason, remedy);
     Ok(survey.report)
 }
 
@@ -87,7 +82,7 @@ impl Survey<'_> {
             Ok(entries) => entries,
             Err(error) => {
                 let remedy = "Allow the source user DescribeConfigs on the topic. The copy needs that too.";
-                self.report.unknown("topic", name, format!("Its configs cannot be read: {}", cause(&error)), remedy);
+                self.report.unknown("topic", name, format!("The configs cannot be read: {}", cause(&error)), remedy);
                 self.may_be_tiered = true;
                 return Ok(());
             }
@@ -124,12 +119,8 @@ impl Survey<'_> {
                 Ok(_) => {}
                 Err(error) => {
                     let remedy = "Allow the source user Describe on the group. The copy needs that too.";
-                    self.report.unknown(
-                        "group",
-                        &name,
-                        format!("Its offsets cannot be read: {}", cause(&error)),
-                        remedy,
-                    );
+                    let reason = format!("The offsets cannot be read: {}", cause(&error));
+                    self.report.unknown("group", &name, reason, remedy);
                 }
             }
         }
@@ -195,15 +186,11 @@ impl Survey<'_> {
         Ok(sizes)
     }
 
-    async fn measure(
-        &mut self,
-        partitions: &[TopicPartition],
-        first: Result<Sizes, Error>,
-        sampled: Instant,
-    ) -> Result<(), Error> {
+    async fn measure(&mut self, partitions: &[TopicPartition]) -> Result<(), Error> {
         self.report.usage.partitions = partitions.len() as u64;
-        let first = first?;
-        sleep(SAMPLE_TIME.saturating_sub(sampled.elapsed())).await;
+        let first = self.sizes().await?;
+        let sampled = Instant::now();
+        sleep(SAMPLE_TIME).await;
         let sizes = self.sizes().await?;
         let seconds = sampled.elapsed().as_secs_f64();
         let extents = self.source.extents(partitions).await?;

@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use model::limits::{STREAM_BYTES_MAX, STREAM_BYTES_SPARE};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::api::{Consumer, DROPPED_FIELDS, Refusal, Stream};
 use super::client::Client;
 use crate::client::Credentials;
+use crate::migrate::Context;
 use crate::migrate::args::{Run, is_selected};
 use crate::migrate::assess::{Report, TemporaryNode};
-use crate::migrate::endpoint::with_port;
-use crate::migrate::{Context, web};
+use crate::migrate::web::SourceApi;
 
-const MONITORING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest time over which the rate of publishes is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The memory of a stream that new keys can fill, and roughly what a message needs for its key and for its TTL.
@@ -145,10 +144,10 @@ fn check_stream(report: &mut Report, stream: &Stream) {
     let remedy = "Purge unused keys, keep less history, or split the stream.";
     if key_bytes > INDEX_BYTES_MAX {
         let limit = INDEX_BYTES_MAX / KEY_BYTES;
-        let reason = format!("It keeps {messages} messages by subject, and Flotilla's limit is about {limit}.");
+        let reason = format!("The stream keeps {messages} messages by subject, and Flotilla's limit is about {limit}.");
         report.blocks("stream", name, reason, remedy);
     } else if stream.config["allow_msg_ttl"] == true && messages > (INDEX_BYTES_MAX - key_bytes) / TTL_BYTES {
-        report.unknown("stream", name, format!("It does not fit if all {messages} messages have a TTL."), remedy);
+        report.unknown("stream", name, format!("The stream does not fit if {messages} messages have a TTL."), remedy);
     }
 }
 
@@ -171,42 +170,33 @@ fn check_consumers(report: &mut Report, stream: &Stream, consumers: &[Consumer])
 
 async fn try_definitions(report: &mut Report, trial: &Client, stream: &Stream, consumers: &[Consumer]) -> Result<()> {
     let name = stream.name();
-    if !note_trial(report, "stream", name, trial.create_stream(stream).await.map(drop)) {
-        return Ok(());
+    if let Err(error) = trial.create_stream(stream).await {
+        return report_refusal(report, "stream", name, error);
     }
+    report.fits("stream", name);
     for consumer in consumers.iter().filter(|consumer| consumer.is_copied()) {
-        let outcome = trial.put_consumer(name, consumer).await.map(drop);
-        note_trial(report, "consumer", &format!("{name}/{}", consumer.name), outcome);
+        let label = format!("{name}/{}", consumer.name);
+        match trial.put_consumer(name, consumer).await {
+            Ok(_) => report.fits("consumer", label),
+            Err(error) => report_refusal(report, "consumer", &label, error)?,
+        }
     }
     trial.call::<Value>(&format!("STREAM.DELETE.{name}"), &json!({})).await.map(drop)
 }
 
-/// Returns whether the definition fits.
-fn note_trial(report: &mut Report, kind: &str, name: &str, outcome: Result<()>) -> bool {
-    let Err(error) = outcome else {
-        report.fits(kind, name);
-        return true;
+/// Any other error ends the dry run, which must not succeed with a definition that it has not tried.
+fn report_refusal(report: &mut Report, kind: &str, name: &str, error: anyhow::Error) -> Result<()> {
+    let Some(refusal) = error.downcast_ref::<Refusal>().filter(|refusal| refusal.code != 503) else {
+        return Err(error.context(format!("the temporary node failed to try the {kind} {name}")));
     };
-    match error.downcast_ref::<Refusal>().filter(|refusal| refusal.code != 503) {
-        Some(refusal) => report.blocks(kind, name, format!("Flotilla refuses it: {refusal}."), CONFIG_REMEDY),
-        None => report.unknown(kind, name, format!("The temporary node failed: {error:#}."), "Repeat the dry run."),
-    }
-    false
+    report.blocks(kind, name, format!("Flotilla refuses it: {refusal}."), CONFIG_REMEDY);
+    Ok(())
 }
 
 /// Gets `/varz`, which needs no login.
 async fn monitoring(context: &Context, run: &Run) -> Result<Value> {
     let url = run.source_http.as_deref().context("its URL was not given")?;
-    ensure!(!url.contains(['@', '?', '#']), "its URL must not contain credentials or options");
-    let (tls, rest) = match url.strip_prefix("https://") {
-        Some(rest) => (Some(context.source.credentials.tls.clone().context("https:// needs --source-ca")?), rest),
-        None => (None, url.trim_start_matches("http://")),
-    };
-    let (host, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let address = with_port(host, if tls.is_some() { 443 } else { 80 })?;
-
-    let request = hyper::Request::get(format!("{}/varz", prefix.trim_end_matches('/')));
-    let credentials = Credentials { tls, ..Credentials::default() };
-    let varz = timeout(MONITORING_TIMEOUT, web::json(&address, &credentials, request)).await??;
+    let tls = context.source.credentials.tls.clone().filter(|_| url.starts_with("https://"));
+    let varz = SourceApi::new(url, Credentials { tls, ..Credentials::default() })?.get("varz").await?;
     varz.filter(|varz| varz["leafnodes"].is_number()).context("the port does not serve /varz")
 }

@@ -5,8 +5,9 @@ use model::controller::topology::DEFAULT_VHOST;
 use serde_json::Value;
 
 use super::import::{is_essential, preview};
-use super::inventory::{Inventory, is_movable, label, rows, setting, text};
-use super::management::Management;
+use super::inventory::{
+    Inventory, USERS_REMEDY, VHOST_REMEDY, get, is_movable, label, management_api, rows, setting, text,
+};
 use crate::migrate::Context;
 use crate::migrate::args::Run;
 use crate::migrate::assess::{Report, TemporaryNode, Usage};
@@ -16,11 +17,15 @@ const HISTORY_SECONDS: u64 = 7 * 24 * 60 * 60;
 const OTHER_PROTOCOL: &str = "Change these clients to AMQP 0-9-1, Kafka or NATS, or leave them on RabbitMQ.";
 
 pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
-    let management = Management::new(&context.source, run.source_http.as_deref())?;
-    let inventory = Inventory::read(&management, &context.source.path, &run.only).await?;
-    let mut report = Report::new(format!("RabbitMQ {} at {}", inventory.version(), management.url));
-    for (what, remedy) in &inventory.unreadable {
-        report.unknown("definitions", what, "The source user may not read them.", remedy);
+    let api = management_api(&context.source, run.source_http.as_deref())?;
+    let inventory = Inventory::read(&api, &context.source.path, &run.only).await?;
+    let mut report = Report::new(format!("RabbitMQ {} at {}", inventory.version(), api.url));
+    let denied = "The source user may not read these definitions.";
+    if inventory.lacks_users {
+        report.unknown("definitions", "users, permissions and parameters", denied, USERS_REMEDY);
+    }
+    for vhost in &inventory.hidden_vhosts {
+        report.unknown("definitions", format!("the virtual host {vhost}"), denied, VHOST_REMEDY);
     }
 
     let node = Box::pin(TemporaryNode::start()).await?;
@@ -32,12 +37,12 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
         report.together(set.iter().cloned(), "An exchange moves with all its queues and their dead-letter targets.");
     }
     for queue in &inventory.left_behind {
-        let reason = "It is not selected, but shares an exchange or dead letters with a selected queue.";
+        let reason = "The queue is not selected, but shares an exchange or dead letters with a selected queue.";
         report.blocks("selection", queue, reason, "Select it with another --only.");
     }
 
-    let connections = management.try_get("connections").await?;
-    let user = management.get("whoami").await?;
+    let connections = api.get("api/connections").await?;
+    let user = get(&api, "whoami").await?;
     let sees_all = rows(&user["tags"]).iter().any(|tag| tag == "administrator" || tag == "monitoring");
     if connections.is_none() || !sees_all {
         let reason = "The source user sees only its own connections and virtual hosts.";
@@ -51,21 +56,15 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     report.unknown("settings", "rabbitmq.conf", reason, "Review the file. Set consumer-timeout in a policy.");
 
     report.usage = usage(&inventory.queues, average_message_bytes(connections, &inventory.overview));
-    if !sees_all || inventory.unreadable.len() > 1 {
+    if !sees_all || !inventory.hidden_vhosts.is_empty() {
         report.usage = Usage { bytes: None, messages: None, bytes_per_second: None, ..report.usage };
     }
     Ok(report)
 }
 
 fn judge_definitions(report: &mut Report, definitions: &Value, tried: &Value) {
-    let kinds = [
-        ("vhosts", "vhost"),
-        ("policies", "policy"),
-        ("queues", "queue"),
-        ("exchanges", "exchange"),
-        ("users", "user"),
-    ];
-    for (list, kind) in kinds {
+    for list in ["vhosts", "policies", "queues", "exchanges", "users"] {
+        let kind = if list == "policies" { "policy" } else { list.trim_end_matches('s') };
         for row in rows(&definitions[list]).iter().filter(|row| row["name"] != "") {
             report.fits(kind, label(row));
         }
@@ -86,7 +85,7 @@ fn judge_definitions(report: &mut Report, definitions: &Value, tried: &Value) {
         }
     }
     for queue in rows(&tried["delivery_limited"]) {
-        let reason = "It has no type, so Flotilla applies the delivery limit of its policy, which RabbitMQ ignores.";
+        let reason = "The queue has no type, so its policy's delivery limit applies in Flotilla, but not in RabbitMQ.";
         report.changes("queue", label(queue), reason, "Narrow the pattern of the policy.");
     }
     for exchange in rows(&definitions["exchanges"]).iter().filter(|exchange| exchange["type"] == "x-delayed-message") {
@@ -99,7 +98,7 @@ fn judge_queue(report: &mut Report, queue: &Value, has_default_limit: bool) {
     let mut changes = |reason: &str, remedy: &str| report.changes("queue", label(queue), reason, remedy);
     let has = |key| setting(queue, key).is_some();
     if !is_movable(queue) {
-        return changes("It is transient or auto-delete, so it gets no shovel.", "Let its consumers empty it first.");
+        return changes("A transient or auto-delete queue gets no shovel.", "Let its consumers empty it first.");
     }
     if queue["type"] == "stream" {
         return changes(
@@ -111,7 +110,7 @@ fn judge_queue(report: &mut Report, queue: &Value, has_default_limit: bool) {
     match setting(queue, "delivery-limit").and_then(Value::as_i64) {
         _ if queue["type"] != "quorum" => {}
         None if has_default_limit => changes(
-            "It relies on RabbitMQ's default delivery limit of 20. Flotilla redelivers a message without limit.",
+            "The queue relies on RabbitMQ's default delivery limit of 20. Flotilla redelivers a message without limit.",
             "After the cutover, set delivery-limit in a policy in Flotilla.",
         ),
         Some(0..) => changes(
@@ -122,13 +121,13 @@ fn judge_queue(report: &mut Report, queue: &Value, has_default_limit: bool) {
     }
     if has("max-length") || has("max-length-bytes") {
         changes(
-            "Its length limit also applies at the destination, which can drop or reject what a shovel has moved.",
+            "The length limit also applies at the destination, which can drop or reject what a shovel has moved.",
             "Start its publishers only after the backlog has moved.",
         );
     }
     if has("expires") {
         changes(
-            "It expires at the destination, with the moved messages, because a shovel does not count as a use.",
+            "The queue expires at the destination, with the moved messages, because a shovel does not count as a use.",
             "Start its consumers at the destination before the shovel.",
         );
     }
@@ -136,7 +135,7 @@ fn judge_queue(report: &mut Report, queue: &Value, has_default_limit: bool) {
         changes("The TTL of a moved message starts again.", "If that matters, let the queue empty first.");
     }
     if queue.get("effective_policy_definition").is_none() {
-        let reason = "RabbitMQ has no statistics of it, so the limits from its policies were not checked.";
+        let reason = "RabbitMQ has no statistics of the queue, so the limits from its policies were not checked.";
         report.unknown("queue", label(queue), reason, "Repeat the dry run while the queue reports statistics.");
     }
 }

@@ -84,5 +84,8 @@ fn describe(left_out: &Value) -> String {
 
 async fn send(admin: &str, path: &str, definitions: &Value) -> anyhow::Result<Value> {
     let response = http::bulk(admin, path, Some(definitions)).await?;
-    if response.status == 204 { Ok(Value::Null) } else { response.json() }
+    let report: Value = if response.status == 204 { Value::Null } else { response.json()? };
+    let is_complete = report.is_null() || report["left_out_count"] == rows(&report["left_out"]).len();
+    ensure!(is_complete, "Flotilla skips more definitions than it can list: select one virtual host, or use --only");
+    Ok(report)
 }

@@ -3,15 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
+use node_core::config::Secret;
 use serde_json::{Value, json};
 
-use super::management::Management;
 use crate::migrate::args::is_selected;
 use crate::migrate::assess::MovingSets;
+use crate::migrate::endpoint::Endpoint;
+use crate::migrate::web::SourceApi;
 
 /// Begins the names of the script's shovels, exchanges and operator policies.
 pub const OWN_PREFIX: &str = "flotilla-migrate.";
+
+pub const USERS_REMEDY: &str = "Use a source user with the tag administrator.";
+pub const VHOST_REMEDY: &str = "Give the source user a permission in the virtual host. Its patterns can be empty.";
 
 /// The lists from which definitions are assembled if the user may not export them, with their fields.
 const LISTS: [(&str, &str); 5] = [
@@ -21,6 +26,22 @@ const LISTS: [(&str, &str); 5] = [
     ("exchanges", "vhost,name,type,durable,auto_delete,internal,arguments"),
     ("bindings", "vhost,source,destination,destination_type,routing_key,arguments"),
 ];
+
+/// Without `url`, the API is at its default port on the first host of the source.
+pub fn management_api(source: &Endpoint, url: Option<&str>) -> anyhow::Result<SourceApi> {
+    let mut credentials = source.credentials.clone();
+    credentials.user.get_or_insert_with(|| ("guest".to_owned(), Secret::new("guest")));
+    let (host, _) = source.addresses[0].rsplit_once(':').unwrap_or_default();
+    let default = format!("{host}:{}", if credentials.tls.is_some() { 15671 } else { 15672 });
+    SourceApi::new(url.unwrap_or(&default).trim_end_matches('/').trim_end_matches("/api"), credentials)
+}
+
+/// Gets `/api/PATH`, which the user must be allowed to read.
+pub async fn get(api: &SourceApi, path: &str) -> anyhow::Result<Value> {
+    let remedy = "check --source-user and its password, and give the user the tag monitoring or administrator";
+    let response = api.get(&format!("api/{path}")).await?;
+    response.with_context(|| format!("RabbitMQ denies the user {} access to /api/{path}: {remedy}", api.user()))
+}
 
 #[derive(Default)]
 pub struct Inventory {
@@ -32,36 +53,35 @@ pub struct Inventory {
     pub sets: Vec<BTreeSet<String>>,
     /// The queues that are in one of the sets, but are not selected.
     pub left_behind: Vec<String>,
-    /// What the user may not read, each with its remedy.
-    pub unreadable: Vec<(String, &'static str)>,
+    /// Whether the user may not read users, permissions and parameters.
+    pub lacks_users: bool,
+    /// The selected virtual hosts in which the user has no permission.
+    pub hidden_vhosts: Vec<String>,
 }
 
 impl Inventory {
     /// An empty `vhost` selects all virtual hosts.
-    pub async fn read(management: &Management, vhost: &str, only: &[String]) -> anyhow::Result<Self> {
-        let mut inventory = Self { overview: management.get("overview").await?, ..Self::default() };
-        if let Some(definitions) = management.try_get("definitions").await? {
-            ensure!(definitions.is_object(), "{} is not RabbitMQ's management API", management.url);
+    pub async fn read(api: &SourceApi, vhost: &str, only: &[String]) -> anyhow::Result<Self> {
+        let mut inventory = Self { overview: get(api, "overview").await?, ..Self::default() };
+        if let Some(definitions) = api.get("api/definitions").await? {
+            ensure!(definitions.is_object(), "{} is not RabbitMQ's management API", api.url);
             inventory.definitions = definitions;
         } else {
-            let remedy = "Use a source user with the tag administrator.";
-            inventory.unreadable.push(("users, permissions and parameters".to_owned(), remedy));
+            inventory.lacks_users = true;
             for (list, columns) in LISTS {
-                inventory.definitions[list] = management.get(&format!("{list}?columns={columns}")).await?;
+                inventory.definitions[list] = get(api, &format!("{list}?columns={columns}")).await?;
             }
         }
-        inventory.queues = rows(&management.get("queues?enable_queue_totals=true").await?).to_vec();
-        let exchanges = management.get("exchanges").await?;
+        inventory.queues = rows(&get(api, "queues?enable_queue_totals=true").await?).to_vec();
+        let exchanges = get(api, "exchanges").await?;
 
         inventory.select_vhost(vhost);
         let vhosts = rows(&inventory.definitions["vhosts"]);
         ensure!(vhost.is_empty() || !vhosts.is_empty(), "the source user sees no virtual host {vhost}");
         // Without a permission, the lists of a virtual host are empty. A readable one has its default exchanges.
         let readable: BTreeSet<&str> = rows(&exchanges).iter().map(|exchange| text(exchange, "vhost")).collect();
-        for name in vhosts.iter().map(|vhost| text(vhost, "name")).filter(|name| !readable.contains(name)) {
-            let remedy = "Give the source user a permission in the virtual host. Its patterns can be empty.";
-            inventory.unreadable.push((format!("the virtual host {name}"), remedy));
-        }
+        let hidden = vhosts.iter().map(|vhost| text(vhost, "name")).filter(|name| !readable.contains(name));
+        inventory.hidden_vhosts = hidden.map(str::to_owned).collect();
 
         inventory.drop_transient_and_secret();
         inventory.select_queues(only, rows(&exchanges));
@@ -116,11 +136,11 @@ impl Inventory {
 
         let mut dropped = unselected.clone();
         for set in routes.list() {
-            if !set.members.is_disjoint(&selected) {
-                self.left_behind.extend(set.members.intersection(&unselected).cloned());
-                self.sets.push(set.members.clone());
-            } else if !set.members.is_disjoint(&unselected) {
-                dropped.extend(set.members.iter().cloned());
+            if !set.is_disjoint(&selected) {
+                self.left_behind.extend(set.intersection(&unselected).cloned());
+                self.sets.push(set);
+            } else if !set.is_disjoint(&unselected) {
+                dropped.extend(set);
             }
         }
         retain(&mut self.definitions, |list, row| match list {
@@ -134,7 +154,7 @@ impl Inventory {
     /// Follows bindings, dead-letter exchanges and alternate exchanges.
     fn routes(&self, exchanges: &[Value]) -> MovingSets {
         let mut sets = MovingSets::default();
-        let mut join = |from: String, to: String| sets.join(vec![from, to], String::new());
+        let mut join = |from: String, to: String| sets.join(&[from, to]);
         let beside =
             |kind, row: &Value, name: &Value| member(kind, &json!({ "vhost": row["vhost"], "name": name }), "name");
         for row in rows(&self.definitions["bindings"]) {

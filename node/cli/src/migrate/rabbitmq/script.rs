@@ -6,8 +6,8 @@ use std::path::{Path, absolute};
 use model::controller::topology::topic_name;
 
 use super::inventory::{Inventory, OWN_PREFIX, is_movable, text};
-use super::management::Management;
 use crate::migrate::Context;
+use crate::migrate::web::SourceApi;
 use crate::{credentials, http};
 
 const TEMPLATE: &str = include_str!("shovels.sh");
@@ -16,14 +16,14 @@ const PLACEHOLDER: &str =
     "declare rabbitmq_url rabbitmq_user has_default_limit flotilla_urls flotilla_amqp flotilla_ca queues";
 const NAME_BYTES_MAX: usize = 255 - OWN_PREFIX.len();
 
-pub async fn write(context: &Context, management: &Management, inventory: &Inventory) -> anyhow::Result<String> {
+pub async fn write(context: &Context, api: &SourceApi, inventory: &Inventory) -> anyhow::Result<String> {
     let ca = credentials::trusted_ca_file().map(absolute).transpose()?;
     let scheme = if ca.is_some() { "https" } else { "http" };
     let admins = http::parse(&context.admin)?;
     let urls: Vec<String> = admins.iter().map(|admin| quoted(&format!("{scheme}://{}", admin.host_port))).collect();
     let mut lines = vec![
-        format!("rabbitmq_url={}", quoted(&management.url)),
-        format!("rabbitmq_user={}", quoted(management.user())),
+        format!("rabbitmq_url={}", quoted(&api.url)),
+        format!("rabbitmq_user={}", quoted(api.user())),
         format!("has_default_limit={}", inventory.has_default_delivery_limit()),
         format!("flotilla_urls=({})", urls.join(" ")),
         format!("flotilla_amqp={}", quoted(&context.target_addresses().await?.join(","))),

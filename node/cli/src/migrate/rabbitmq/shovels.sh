@@ -78,12 +78,17 @@ check() {
   if holds "$old" '.type == "stream"'; then
     [ -n "${STREAM_OFFSET:-}" ] || holds "$new" '.messages == 0' ||
       fail "the stream $queue is not empty in $to: set STREAM_OFFSET to the first offset to copy, or to 0 for all"
+    ((++streams == 1)) || [ "${STREAM_OFFSET:-0}" = 0 ] ||
+      fail "one STREAM_OFFSET could skip messages of the second stream, $queue: use a copy of this script for each"
   elif holds "[$old, $new]" '(.[1] | limit("max-length") // infinite) < (map(.messages // infinite) | add)
       or ((.[1] | limit("max-length-bytes")) and all(.messages != 0))'; then
     fail "the messages of $queue may exceed its length limit in $to: consume some, or raise the limit"
   fi
-  if holds "$old" '.type == "quorum" and limit("delivery-limit")'; then
-    echo "warning: $from drops or dead-letters a message of $queue if $to rejects it up to the delivery limit" >&2
+  # A queue has only one operator policy, so another one keeps this script from lifting the default limit.
+  if [ -z "${ACCEPT_DELIVERY_LIMIT:-}" ] && holds "$old" '.type == "quorum" and (limit("delivery-limit")
+      or ('"$has_default_limit"' and .operator_policy and .effective_policy_definition["delivery-limit"] != -1))'; then
+    fail "$from drops or dead-letters a message of $queue if $to rejects it up to the delivery limit: remove the" \
+      "limit, set delivery-limit to -1 in the queue's operator policy if it has one, or set ACCEPT_DELIVERY_LIMIT=1"
   fi
   # A shovel in the other direction is a consumer too.
   if [ "$current" = nowhere ]; then shovels=0; else shovels=1; fi
@@ -104,9 +109,6 @@ start() {
 
   # By default, a quorum queue drops a message that the shovel has failed to move 20 times.
   if [ "$from" = RabbitMQ ] && "$has_default_limit" && holds "$old" '.type == "quorum"'; then
-    if holds "$old" '.operator_policy // "" | . != "" and (startswith("flotilla-migrate.") | not)'; then
-      echo "warning: $queue keeps its delivery limit, unless its operator policy sets delivery-limit to -1" >&2
-    fi
     api RabbitMQ PUT "operator-policies/$vhost/$shovel_path" "$(jq -n --arg queue "$queue" '{
       "pattern": ("^\\Q" + ($queue | split("\\E") | join("\\E\\\\E\\Q")) + "\\E$"),
       "apply-to": "quorum_queues", "priority": -1000, "definition": {"delivery-limit": -1}}')"
@@ -138,7 +140,7 @@ await() {
 }
 
 move() {
-  from=$1 to=$2
+  from=$1 to=$2 streams=0
   user=$(api Flotilla GET whoami)
   [ "$to" = RabbitMQ ] || [ -n "${NO_USER_IDS:-}" ] || holds "$user" '.tags | index("impersonator")' ||
     fail "$SHOVEL_USER needs the tag impersonator. If no message has the property user_id, set NO_USER_IDS=1"
