@@ -241,6 +241,19 @@ def archive() -> None:
         assert refusal.returncode != 0 and words in refusal.stderr and "hunter2" not in refusal.stderr, (mistake, refusal.stderr)
 
 
+def service_account_tokens() -> None:
+    assert rendered("--set=serviceAccountTokens=null") == PLAIN, "the values of an older release lack the section"
+    issuer = "--set=serviceAccountTokens.issuer=https://127.0.0.1:6443"
+    assert "WARNING" not in notes(issuer)
+    assert not succeeds(*RENDER, issuer, "--set=serviceAccountTokens.audience=https://127.0.0.1:6443")
+
+    pod = Pod(0, rendered(issuer, "--set=tls.secretName=own")["StatefulSet/flotilla"])
+    assert [volume["name"] for volume in pod.spec["volumes"]] == ["tls", "kubernetes"]
+    node = settings(pod.command, pod.env)
+    assert node["oauth.k8s.audience"] == "flotilla"
+    assert node["oauth.k8s.keys"] == "https://kubernetes.default.svc/openid/v1/jwks"
+
+
 def memory() -> None:
     for values, expected in {
         "resources.limits.cpu=2": "1 GiB",
@@ -258,6 +271,7 @@ def chart() -> None:
     notes_and_racks()
     external()
     archive()
+    service_account_tokens()
     assert rendered() == PLAIN, "deploy/kubernetes.yaml differs from the chart: run `make manifests`"
     given = {"rack": "a b", "limits.shard_offsets_max": 2000000, "admin.hosts": ["c", "d"], "auto_create.enabled": False}
     nested = ["--set=settings.runtime.workers=4", "--set=settings.log.level=null"]

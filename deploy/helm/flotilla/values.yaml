@@ -78,6 +78,15 @@ archive:
 # An existing ServiceAccount for the pods, such as one that is bound to a role. Empty: the namespace's default.
 serviceAccountName: ""
 
+# Lets applications authenticate with projected service account tokens. See docs/oauth.md.
+serviceAccountTokens:
+  # The field `issuer` of `kubectl get --raw /.well-known/openid-configuration`. Empty: such tokens are not accepted.
+  issuer: ""
+  # The audience that applications request for their tokens. It must not be an audience of the API server.
+  audience: flotilla
+  # The nodes fetch the signing keys from this server, with a token of their own service account.
+  apiServer: https://kubernetes.default.svc
+
 # Node settings, nested or with dots, for example { runtime: { workers: 4 }, storage.block_cache_bytes: 1 GiB }.
 # They become command-line arguments, which other users can see. Put secrets into the Secret instead.
 settings: {}

@@ -52,7 +52,7 @@
 {{- else }}
 {{- $_ := merge $settings (dict "tls.names" (concat $hosts ($tls.names | default list) | join ",")) }}
 {{- end }}
-{{- $_ := merge $settings (include "flotilla.archive" . | fromJson) }}
+{{- $_ := merge $settings (include "flotilla.archive" . | fromJson) (include "flotilla.serviceAccountTokens" . | fromJson) }}
 {{- range list "archive.to" "archive.endpoint" }}
 {{- if contains "@" (get $settings .) }}
 {{- fail (printf "%s holds a login, which would show in the pods' arguments. Put it into the key `credentials` of archive.secretName." .) }}
@@ -83,6 +83,23 @@
 {{- else }}
 {{- $_ := set $settings "archive.credentials_file" "/etc/flotilla/archive/credentials" }}
 {{- end }}
+{{- end }}
+{{- toJson $settings }}
+{{- end }}
+
+{{- /* The settings of the issuer `k8s`, as a JSON map. Empty without `serviceAccountTokens.issuer`. */}}
+{{- define "flotilla.serviceAccountTokens" -}}
+{{- $tokens := .Values.serviceAccountTokens | default dict }}
+{{- $settings := dict }}
+{{- if $tokens.issuer }}
+{{- $audience := $tokens.audience | default "flotilla" | toString }}
+{{- $server := $tokens.apiServer | default "https://kubernetes.default.svc" | trimSuffix "/" }}
+{{- if has $audience (list $tokens.issuer $server) }}
+{{- fail "serviceAccountTokens.audience names the API server, as each pod's default token does. Use another audience, such as flotilla." }}
+{{- end }}
+{{- $settings = dict "oauth.k8s.issuer" $tokens.issuer "oauth.k8s.audience" $audience "oauth.k8s.keys" (print $server "/openid/v1/jwks") }}
+{{- $_ := set $settings "oauth.k8s.ca" "/etc/flotilla/kubernetes/ca.crt" }}
+{{- $_ := set $settings "oauth.k8s.bearer_file" "/etc/flotilla/kubernetes/token" }}
 {{- end }}
 {{- toJson $settings }}
 {{- end }}
@@ -129,6 +146,7 @@
 {{- $sections = merge $sections (dict "redis" (list "enabled") "nats" (list "enabled") "metrics" (list "public")) }}
 {{- $_ := set $sections "external" (list "enabled" "type" "hosts" "hostPattern" "port" "annotations" "sourceRanges" "insecure") }}
 {{- $_ := set $sections "archive" (list "to" "endpoint" "region" "secretName" "role") }}
+{{- $_ := set $sections "serviceAccountTokens" (list "issuer" "audience" "apiServer") }}
 {{- $unknown := list }}
 {{- range $name, $value := .Values }}
 {{- if and (hasKey $sections $name) (kindIs "map" $value) }}

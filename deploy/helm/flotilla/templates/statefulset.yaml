@@ -8,6 +8,7 @@
 {{- $_ := set $mounted $name . }}
 {{- end }}
 {{- end }}
+{{- $acceptsTokens := include "flotilla.serviceAccountTokens" . | fromJson }}
 {{- $stopWait := dig "stopWaitSeconds" 1800 .Values.AsMap | toJson | trimAll "\"" }}
 {{- if not (regexMatch "^(0|[1-9][0-9]*)$" $stopWait) }}
 {{- fail (printf "stopWaitSeconds is %s. Give a whole number of seconds, such as 1800." $stopWait) }}
@@ -186,11 +187,23 @@ spec:
             {{- range $name, $_ := $mounted }}
             - { name: {{ $name }}, mountPath: /etc/flotilla/{{ $name }}, readOnly: true }
             {{- end }}
-      {{- with $mounted }}
+            {{- if $acceptsTokens }}
+            - { name: kubernetes, mountPath: /etc/flotilla/kubernetes, readOnly: true }
+            {{- end }}
+      {{- if or $mounted $acceptsTokens }}
       volumes:
         # The mode is 0440: fsGroup lets the node read the key.
-        {{- range $name, $secretName := . }}
+        {{- range $name, $secretName := $mounted }}
         - { name: {{ $name }}, secret: { secretName: {{ quote $secretName }}, defaultMode: 288 } }
+        {{- end }}
+        {{- if $acceptsTokens }}
+        # The API server gives its signing keys only to service accounts. A token without an audience is for that server.
+        - name: kubernetes
+          projected:
+            defaultMode: 288
+            sources:
+              - serviceAccountToken: { path: token, expirationSeconds: 3600 }
+              - configMap: { name: kube-root-ca.crt }
         {{- end }}
       {{- end }}
   volumeClaimTemplates:
