@@ -8,7 +8,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-migrate bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
@@ -158,6 +158,11 @@ bench-restore: $(if $(BINARY),,build)
 bench-migrate: $(if $(BINARY),,build)
 	@deploy/bootstrap kafka
 	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/migrate/run bench $(ARGS)
+
+# Throughput with an OAuth token beside that with a password, in about a minute. ARGS='--rounds 10' runs longer.
+bench-oauth: $(if $(BINARY),,build)
+	@deploy/bootstrap test
+	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/oauth/run bench $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md.
