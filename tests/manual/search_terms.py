@@ -8,6 +8,7 @@ TERMS = [
     "docker run", "encryption at rest", "exactly once", "high availability", "idempotent producer", "Kafka Connect",
     "message size", "migrate", "mTLS", "network partition", "point-in-time", "poison message", "rack awareness",
     "rate limit", "replication factor", "rolling upgrade", "RPO", "schema registry", "troubleshooting",
+    "NKey", "OAuth", "OIDC", "service account",
 ]
 # Comments, HTML anchors, link targets and inline formatting.
 MARKUP = re.compile(r"<!--.*?-->|<a id=.*?</a>|\]\([^)]*\)|[`*\[]", re.S)
