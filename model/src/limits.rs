@@ -75,6 +75,14 @@ pub const QUOTAS_MAX: usize = 10_000;
 /// change who may connect.
 pub const USERS_MAX: usize = 1_000;
 pub const USER_BYTES_MAX: usize = 2_048;
+/// An OAuth token, which can list many groups. Every port reads this much from a client that has not logged in.
+pub const TOKEN_BYTES_MAX: usize = 16 << 10;
+/// The subject or the key id of a token. The longest subject of a Kubernetes service account fits.
+pub const TOKEN_NAME_BYTES_MAX: usize = 512;
+/// The key set or the discovery document of an issuer.
+pub const KEY_SET_BYTES_MAX: usize = 1 << 20;
+/// The signing keys of one issuer. A token without a key id is checked against each of them.
+pub const ISSUER_KEYS_MAX: usize = 100;
 /// ACLs of a cluster, and likewise its grants; and the bytes of all together. They come on top too.
 pub const RULES_MAX: usize = 10_000;
 pub const RULES_BYTES_MAX: usize = 8 * 1024 * 1024;

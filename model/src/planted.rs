@@ -153,6 +153,9 @@ bugs! {
     DiskQuotaDrops = "a disk quota rejects a publish without confirms instead of blocking it (the message is lost silently)",
     MirrorTakesWrites = "a read-only mirror accepts a client's record (it takes the offset of a record of the source)",
     MirrorClosesGaps = "readers count the offsets of copied batches (the records behind a gap get other offsets than at the source)",
+    TokenExpiryIgnored = "a login does not check the token's expiry time (an old token still proves its user)",
+    TokenAudienceIgnored = "a login does not check the token's audience (any service can replay the tokens that it receives)",
+    OtherIssuersKeyAccepted = "the keys of all issuers verify a token (one issuer can impersonate the users of another)",
 }
 
 impl Bug {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::clock::SimClock;
 use crate::disk::Disks;
+use crate::issuers::SimIssuers;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
 use crate::objects::SimObjects;
@@ -76,6 +77,7 @@ pub struct Machine {
     /// Whether its processes open the NATS door.
     pub has_nats: bool,
     pub rack: Option<&'static str>,
+    has_issuers: bool,
     archive: ArchiveConfig,
     scrub_interval: Option<Duration>,
     seams: Seams,
@@ -111,6 +113,7 @@ impl Machine {
             node,
             has_nats: false,
             rack: None,
+            has_issuers: false,
             archive: ArchiveConfig::default(),
             scrub_interval: None,
             seams,
@@ -161,6 +164,12 @@ impl Machine {
         self.seams.engine = objects.beside(self.seams.engine.clone(), self.node);
     }
 
+    /// Makes the next processes accept the tokens of `issuers`.
+    pub fn trust(&mut self, issuers: &SimIssuers) {
+        self.has_issuers = true;
+        self.seams.engine = issuers.beside(self.seams.engine.clone());
+    }
+
     /// Starts the process. False if there is one.
     pub fn start(&mut self) -> bool {
         let start = self.process.is_none();
@@ -169,7 +178,10 @@ impl Machine {
             self.member = true;
             let config = Config { rack: self.rack.map(str::to_owned), ..config(self.node, self.secrets) };
             let archive = self.archive.clone();
-            let extras = Extras { archive, archive_scrub_interval: self.scrub_interval, ..extras(self.has_nats) };
+            let mut extras = Extras { archive, archive_scrub_interval: self.scrub_interval, ..extras(self.has_nats) };
+            if self.has_issuers {
+                extras.oauth = SimIssuers::settings();
+            }
             self.process = Some(Process::start(config, extras, self.seams.clone()));
         }
         start

@@ -17,6 +17,7 @@ mod entropy;
 mod excuse;
 mod fault;
 mod history;
+mod issuers;
 mod kernel;
 mod lookout;
 mod mutants;

@@ -48,6 +48,9 @@ pub struct Setup {
     /// Runs a forked majority instead of the clients and their faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fork: bool,
+    /// Runs logins by token instead of the clients and their faults.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tokens: bool,
     /// Runs this fault with its own clients, instead of the workloads and acts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasting: Option<LastingFault>,
@@ -74,6 +77,11 @@ impl Schedule {
     /// The schedule of a forked majority.
     pub fn fork() -> Self {
         Self { setup: Setup { fork: true, ..Setup::default() }, acts: Vec::new() }
+    }
+
+    /// The schedule of logins by token.
+    pub fn tokens() -> Self {
+        Self { setup: Setup { tokens: true, ..Setup::default() }, acts: Vec::new() }
     }
 
     /// The schedule of a lasting fault.

@@ -85,6 +85,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     entropy::seed(seed);
     let mut history = if schedule.setup.fork {
         world::fork::run(seed, history)
+    } else if schedule.setup.tokens {
+        world::tokens::run(seed, history)
     } else if let Some(fault) = schedule.setup.lasting {
         world::lasting::run(seed, fault, history)
     } else {

@@ -4,6 +4,7 @@
 
 pub mod fork;
 pub mod lasting;
+pub mod tokens;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

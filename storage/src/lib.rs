@@ -26,6 +26,7 @@ mod error;
 mod golden_tests;
 mod guarded;
 pub mod identity;
+pub mod issuer_keys;
 pub mod keys;
 #[cfg(test)]
 mod named_tests;

@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::named::is_default;
 pub use acl::{ANY, Acl, Asker, USER_TYPE};
-pub use change::{Presence, SecurityChange, UserChange};
+pub use change::{Presence, SecurityChange, Update, UserChange};
 pub use grant::{Grant, GrantPlace};
 pub use right::{CLUSTER_NAME, DEFAULT_EXCHANGE, Kind, Operation, Resource, Right};
 pub use rules::Rules;
-pub use user::{Algorithm, Password, Role, SaltedHash, ScramKeys, User, check_user_name};
+pub use user::{Algorithm, Nkey, Password, Role, SaltedHash, ScramKeys, TokenBinding, User, check_user_name};
 
 /// The section of the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,16 @@ pub struct Security {
     /// Takes the place of `authority` once the clients trust it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub next_authority: Option<Authority>,
+}
+
+impl Security {
+    pub fn user_bound_to(&self, binding: &TokenBinding) -> Option<(&String, &Arc<User>)> {
+        self.users.iter().find(|(_, user)| user.binding.as_ref() == Some(binding))
+    }
+
+    pub fn user_with_nkey(&self, key: &str) -> Option<(&String, &Arc<User>)> {
+        self.users.iter().find(|(_, user)| user.nkey.as_ref().is_some_and(|nkey| nkey.key == key))
+    }
 }
 
 /// What the cluster requires of its clients.

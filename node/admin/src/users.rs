@@ -169,7 +169,13 @@ impl UserFields {
         };
         let user = rooms.image().security().users.get(name).cloned().unwrap_or_default();
         let tags = self.role.map(|role| tags_with(&user, &role)).transpose()?;
-        Ok(SecurityChange::PutUser(UserChange { name: name.to_owned(), expected, tags, password }))
+        Ok(SecurityChange::PutUser(UserChange {
+            name: name.to_owned(),
+            expected,
+            tags,
+            password,
+            ..UserChange::default()
+        }))
     }
 }
 

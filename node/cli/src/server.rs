@@ -18,6 +18,7 @@ use node_core::config::settings::Settings;
 use node_core::config::units::{Raw, rounded_bytes};
 use node_core::config::{ArchiveConfig, Config, Extras, Limits, Storage};
 use node_core::seams::files::Files;
+use node_core::seams::issuers::IssuerClient;
 use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
 use node_core::{Doors, Error, Node, telemetry};
 use tokio::signal::unix::{SignalKind, signal};
@@ -205,6 +206,10 @@ impl EngineFactory for RocksAndS3 {
 
     fn open_archive(&self, archive: &ArchiveConfig) -> Result<Arc<dyn ObjectStore>, ObjectError> {
         node_s3::open(archive)
+    }
+
+    fn issuer_client(&self) -> Arc<dyn IssuerClient> {
+        Arc::new(node_s3::HttpIssuerClient)
     }
 }
 

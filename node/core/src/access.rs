@@ -8,6 +8,7 @@
 //! Each protocol hands its new connections to this module, which runs TLS, checks logins and roles, and writes the
 //! audit log. A login is bound to the user's id, so giving the user a new id ends all of that user's logins. Routes of
 //! the admin port are registered in groups by the role that they require (`node/admin/src/routes.rs`).
+//! A login by an OAuth token also ends when the token expires (`token`).
 //!
 //! # Authorization
 //! The node that the client is connected to calls `Access::authorize`, and other modules act only on the returned
@@ -34,6 +35,7 @@ mod authorize;
 mod caller;
 mod certificate;
 mod decision_cache;
+mod expiry;
 mod expressions;
 mod family;
 mod insecure_clients;
@@ -41,6 +43,7 @@ mod login;
 mod logs;
 mod missing_rights;
 mod need;
+mod nkey;
 pub mod passwords;
 mod permit;
 mod question;
@@ -48,6 +51,7 @@ mod quota;
 mod remedy;
 mod rights;
 mod strict;
+mod token;
 mod verdict;
 
 use std::ops::Deref;
@@ -71,18 +75,22 @@ use crate::seams::tls;
 pub use authorize::Forbidden;
 pub use caller::{Caller, Principal};
 pub use certificate::generate_authority;
+pub use expiry::Expiry;
 pub use expressions::check_expressions;
 pub(crate) use family::Family;
 pub use insecure_clients::InsecureClientGuard;
 pub use login::{PasswordSource, ScramExchange};
 pub use logs::{beyond_grant, has_topic_keys, on_log, on_stream, on_topic_of, placed};
 pub use need::{AccessKind, RequiredAccess};
+pub use nkey::{log_in_by_nkey, parse_nkey};
 pub use permit::*;
 pub use question::CheckedResource;
 pub(crate) use quota::Meters;
 pub use quota::{Meter, Rate, Throttle};
 pub(crate) use remedy::{Remedy, argument, remedies};
 pub use rights::{GroupName, TransactionalId};
+pub use token::{Jwk, Jwt, TokenRefusal, Tokens, VerifiedToken};
+pub(crate) use token::{Verifier, keep_tokens};
 pub use verdict::AccessDecision;
 
 /// How long a client waits for a starting node to join its cluster; then it tries another node.
@@ -106,6 +114,8 @@ pub enum AccessError {
     UserRemoved,
     #[error("an administrator has disconnected this user: log in again")]
     Disconnected,
+    #[error("the token has expired: log in again with a new token")]
+    Expired,
     #[error("this request requires a user with the role {}", .0.name())]
     Role(Role),
     /// Never final: the client should try again, or try another node.
@@ -117,9 +127,12 @@ impl AccessError {
     /// The status of every page of the admin port, the console's too.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::LoginRequired | Self::WrongLogin | Self::WrongToken | Self::UserRemoved | Self::Disconnected => {
-                StatusCode::UNAUTHORIZED
-            }
+            Self::LoginRequired
+            | Self::WrongLogin
+            | Self::WrongToken
+            | Self::UserRemoved
+            | Self::Disconnected
+            | Self::Expired => StatusCode::UNAUTHORIZED,
             Self::TlsRequired | Self::Role(_) => StatusCode::FORBIDDEN,
             Self::Unsure => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -140,6 +153,8 @@ struct Inner {
     node_token: Secret,
     certificate: certificate::Certificate,
     checker: passwords::Checker,
+    verifier: Verifier,
+    expiries: expiry::Expiries,
     insecure_clients: Arc<insecure_clients::InsecureClients>,
     expressions: expressions::Expressions,
     missing_rights: missing_rights::MissingRights,
@@ -158,7 +173,12 @@ impl Deref for Access {
 impl Access {
     /// # Errors
     /// A certificate file of `config` cannot be used.
-    pub(crate) fn new(base: Arc<Base>, config: config::Security, recorded: Recorded) -> Result<Self, tls::Error> {
+    pub(crate) fn new(
+        base: Arc<Base>,
+        config: config::Security,
+        recorded: Recorded,
+        verifier: Verifier,
+    ) -> Result<Self, tls::Error> {
         base.peers.directory().require_secret(config.is_secure || recorded.switches.requires_login());
         Ok(Self(Arc::new(Inner {
             certificate: certificate::Certificate::new(&config)?,
@@ -168,6 +188,8 @@ impl Access {
             changes: watch::Sender::new(0),
             node_token: Secret::new(&passwords::generate()),
             checker: passwords::Checker::new(),
+            verifier,
+            expiries: expiry::Expiries::default(),
             insecure_clients: Arc::default(),
             expressions: expressions::Expressions::default(),
             missing_rights: missing_rights::MissingRights::default(),
@@ -178,6 +200,10 @@ impl Access {
 
     pub fn settings(&self) -> &config::Security {
         &self.0.config
+    }
+
+    pub fn tokens(&self) -> Tokens<'_> {
+        Tokens { access: self }
     }
 
     pub(crate) fn meters(&self) -> &Arc<Meters> {
@@ -206,7 +232,7 @@ impl Access {
         self.image.borrow().security().changes
     }
 
-    /// An item whenever this node has applied further changes.
+    /// An item whenever this node has applied further changes, or a login has expired.
     pub fn each_change(&self) -> impl Stream<Item = ()> + use<> {
         stream::unfold(self.0.changes.subscribe(), async |mut changes| Some((changes.changed().await.ok()?, changes)))
     }
@@ -220,14 +246,17 @@ impl Access {
     /// Whether `caller` may be served now. Logs nothing.
     ///
     /// # Errors
-    /// `TlsRequired`, `LoginRequired`, `UserRemoved` or `Disconnected`.
+    /// `TlsRequired`, `LoginRequired`, `UserRemoved`, `Disconnected` or `Expired`.
     pub fn admits(&self, caller: &Caller) -> Result<(), AccessError> {
         self.admits_transport(caller)?;
         match &caller.principal {
             Principal::Anonymous | Principal::Configured(_) if self.switches().requires_login() => {
                 Err(AccessError::LoginRequired)
             }
-            Principal::User { name, id } => match self.image.borrow().security().users.get(name) {
+            Principal::User { .. } if self.tokens().time_left(caller) == Some(Duration::ZERO) => {
+                Err(AccessError::Expired)
+            }
+            Principal::User { name, id, .. } => match self.image.borrow().security().users.get(name) {
                 None => Err(AccessError::UserRemoved),
                 Some(user) if user.id != *id => Err(AccessError::Disconnected),
                 Some(_) => Ok(()),
@@ -244,7 +273,7 @@ impl Access {
         if caller.lacks_tls() && self.switches().tls_required { Err(AccessError::TlsRequired) } else { Ok(()) }
     }
 
-    /// Waits until a change of security makes `judge` refuse, and returns that refusal.
+    /// Waits until a change of security or an expired login makes `judge` refuse, and returns that refusal.
     pub async fn revoked<E>(&self, judge: impl Fn() -> Result<(), E>) -> E {
         let mut changes = self.0.changes.subscribe();
         loop {
@@ -321,6 +350,7 @@ impl Access {
             visitors: self.0.insecure_clients.list(),
             lacks: self.0.missing_rights.list(),
             has_forgotten_lacks: self.0.missing_rights.has_forgotten(),
+            issuers: self.tokens().reports(),
         }
     }
 }

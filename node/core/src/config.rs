@@ -10,6 +10,7 @@ pub mod keys;
 pub mod load;
 pub mod log_filter;
 pub mod log_targets;
+pub(crate) mod oauth;
 pub mod resources;
 mod secret;
 mod security;
@@ -21,6 +22,7 @@ pub mod users;
 pub use archive::{ArchiveConfig, ArchivePlace};
 pub use initial_credentials::InitialCredentials;
 pub use kafka_extra::ExtraListener;
+pub use oauth::Issuer;
 pub use secret::Secret;
 pub use security::{Security, UserFrom};
 
@@ -99,6 +101,8 @@ pub struct Extras {
     pub archive_scrub_interval: Option<Duration>,
     pub on_failure: OnFailure,
     pub buffers: resources::BufferScale,
+    /// The issuers of OAuth tokens, by name.
+    pub oauth: BTreeMap<String, Issuer>,
 }
 
 impl Extras {

@@ -18,6 +18,7 @@ mod disk_quotas;
 mod finding;
 mod health;
 mod history;
+mod issuers;
 mod jetstream;
 mod lag;
 mod limits;

@@ -3,6 +3,7 @@
 //! Invariant: outside this file the node reads no wall clock, opens no socket and starts no thread.
 pub mod files;
 pub mod formats;
+pub mod issuers;
 pub mod machine;
 mod meter;
 mod objects;
@@ -369,6 +370,11 @@ pub trait EngineFactory: Send + Sync + 'static {
                 "archive.to must be a directory: only `flotilla server` supports S3".to_owned(),
             )),
         }
+    }
+
+    /// The client for OAuth issuers. Only the server's program has an HTTP client.
+    fn issuer_client(&self) -> Arc<dyn issuers::IssuerClient> {
+        Arc::new(issuers::OfflineClient)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The archive's store in an S3 bucket, and the only owner of `object_store`.
+//! The archive's store in an S3 bucket, and the only owner of `object_store`. Also fetches OAuth issuers' keys.
 //! Invariant: a request goes only where the settings say. Only `archive.role` makes the environment count.
 #![forbid(unsafe_code)]
 
@@ -6,6 +6,7 @@ mod answers;
 mod bucket;
 mod credentials;
 mod failure;
+mod issuers;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -16,6 +17,7 @@ use node_core::config::{ArchiveConfig, ArchivePlace};
 use node_core::seams::{FolderStore, ObjectError, ObjectStore, TcpNet};
 
 use bucket::BucketStore;
+pub use issuers::HttpIssuerClient;
 
 /// Opens the folder or the bucket of `config`. Reads the credentials, and sends nothing yet.
 ///

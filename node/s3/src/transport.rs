@@ -50,6 +50,10 @@ const SYSTEM_CAS: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
+pub fn system_cas() -> Option<&'static Path> {
+    SYSTEM_CAS.into_iter().map(Path::new).find(|path| path.exists())
+}
+
 pub struct Transport {
     net: Arc<dyn Net>,
     /// Replaces the system's CAs.
@@ -147,7 +151,7 @@ impl Transport {
     }
 
     fn tls_client(&self) -> Result<tls::Client, HttpError> {
-        let path = self.ca.as_deref().or_else(|| SYSTEM_CAS.into_iter().map(Path::new).find(|path| path.exists()));
+        let path = self.ca.as_deref().or(system_cas());
         let path = path.ok_or_else(|| {
             fatal("this machine has no CA certificates", "install ca-certificates, or set archive.ca")
         })?;
@@ -234,7 +238,7 @@ async fn read(address: &str, mut body: Incoming) -> Result<Vec<u8>, HttpError> {
 }
 
 /// Awaits `work`, which fails by itself if the connection ends.
-async fn drive<T>(driver: &mut Fuse<BoxFuture<'static, ()>>, work: impl Future<Output = T>) -> T {
+pub async fn drive<T>(driver: &mut Fuse<BoxFuture<'static, ()>>, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     std::future::poll_fn(|context| {
         let _has_ended = driver.poll_unpin(context);

@@ -35,7 +35,7 @@ async fn close(node: &Node) -> Result<(), NotSecured> {
 
 fn bob(node: &Node) -> Caller {
     let id = node.rooms().image().security().users["bob"].id;
-    Caller::owner().as_principal(Principal::User { name: "bob".to_owned(), id })
+    Caller::owner().as_principal(Principal::User { name: "bob".to_owned(), id, expiry: Default::default() })
 }
 
 fn acl(operation: Operation, kind: Kind, name: &str) -> Acl {

@@ -44,7 +44,8 @@ async fn write_through_each_door(node: &Node, user: &str) {
 
     let image = node.rooms().image();
     let id = image.security().users.get(user).unwrap().id;
-    let writer = &Caller::owner().as_principal(Principal::User { name: user.to_owned(), id });
+    let writer =
+        &Caller::owner().as_principal(Principal::User { name: user.to_owned(), id, expiry: Default::default() });
     let topic = Permit::node(image.topic("orders").unwrap().clone());
     let headers = vec![("amqp.properties", CLAIM)];
     let record = NewRecord { topic, writer, partition: None, key: None, value: None, headers };

@@ -1,7 +1,7 @@
 //! One of each change of security. Applied in order, they fill every field of the section.
 use model::controller::security::{
-    Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Kind, Operation, Password, Presence, SaltedHash,
-    ScramKeys, Secret, Security, SecurityChange, Switches, UserChange,
+    Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Kind, Nkey, Operation, Password, Presence, SaltedHash,
+    ScramKeys, Secret, Security, SecurityChange, Switches, TokenBinding, Update, UserChange,
 };
 use model::named::Named;
 
@@ -31,7 +31,13 @@ pub(super) fn changes() -> Vec<SecurityChange> {
     let grant = Grant::of_everything("ann", "/");
     let place = GrantPlace { exchange: Some("events".to_owned()), ..grant.place.clone() };
     vec![
-        SecurityChange::PutUser(UserChange { name: "ann".to_owned(), expected: Presence::Absent, tags, password }),
+        SecurityChange::PutUser(UserChange {
+            name: "ann".to_owned(),
+            expected: Presence::Absent,
+            tags,
+            password,
+            ..UserChange::default()
+        }),
         SecurityChange::SetKeys { name: "bob".to_owned(), algorithm: Algorithm::Sha512, keys: Some(keys) },
         SecurityChange::RemoveUser("bob".to_owned()),
         SecurityChange::FirstAuthority(authority("a")),
@@ -93,5 +99,22 @@ fn level_5() {
         pin(golden, "MakeStrict", &Named(SecurityChange::MakeStrict));
         pin(golden, "AddStreamsAcl", &Named(SecurityChange::AddStreamsAcl(streams_acl())));
         pin(golden, "switches", &Named(Switches { is_strict: true, ..Switches::default() }));
+    });
+}
+
+#[test]
+fn level_6() {
+    check("6/security", |golden| {
+        let put = |binding, nkey| {
+            SecurityChange::PutUser(UserChange { name: "ann".to_owned(), binding, nkey, ..UserChange::default() })
+        };
+        let binding = TokenBinding { issuer: "i".to_owned(), claim: "sub".to_owned(), subject: "s".to_owned() };
+        let set = put(Update::Set(binding), Update::Set(Nkey { key: "U".to_owned(), vhost: "/".to_owned() }));
+        let mut security = Security::default();
+        security.apply(set.clone()).unwrap();
+
+        pin(golden, "Set", &Named(set));
+        pin(golden, "Remove", &Named(put(Update::Remove, Update::Remove)));
+        pin(golden, "section", &Named(security));
     });
 }

@@ -63,6 +63,10 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
         return KeptRun { bug, seed, schedule: Schedule::lasting(fault) };
     }
 
+    if matches!(bug, Bug::TokenExpiryIgnored | Bug::TokenAudienceIgnored | Bug::OtherIssuersKeyAccepted) {
+        return KeptRun { bug, seed, schedule: Schedule::tokens() };
+    }
+
     let Recipe { workloads, lanes } = recipe(bug);
     let schedule = if bug == Bug::ForkUnnoticed {
         Schedule::fork()

@@ -113,18 +113,16 @@ impl World {
         self.wait_until("the nodes are down", |world| world.views().iter().all(|view| view.state == State::Down))
     }
 
-    fn pass(&mut self, time: Duration) -> Result<(), String> {
+    pub(super) fn pass(&mut self, time: Duration) -> Result<(), String> {
         let until = self.now() + time;
         self.wait_until("time passes", |world| world.now() >= until)
     }
 
-    fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
+    pub(super) fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         let until = self.now() + WAIT_TIMEOUT;
         while !holds(self) {
             if self.now() >= until {
-                return Err(format!(
-                    "the fork does not come about: {WAIT_TIMEOUT:?} pass before {what}; {PROVES_NOTHING}"
-                ));
+                return Err(format!("the run stalls: {WAIT_TIMEOUT:?} pass before {what}; {PROVES_NOTHING}"));
             }
             self.step().map_err(|error| format!("{HOST_FAILED}: {error}"))?;
         }

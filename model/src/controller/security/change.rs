@@ -6,9 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Acl, Algorithm, Authority, Authorization, Grant, GrantPlace, Password, ScramKeys};
-use super::{Security, User, check_user_name};
+use super::{Nkey, Security, TokenBinding, User, check_user_name};
 use crate::controller::{Code, Error};
-use crate::limits::{USER_BYTES_MAX, USERS_MAX};
+use crate::limits::{TOKEN_NAME_BYTES_MAX, USER_BYTES_MAX, USERS_MAX};
 use crate::named::{Named, is_default};
 use crate::size::stored;
 
@@ -51,6 +51,33 @@ pub struct UserChange {
     pub tags: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Option<Password>,
+    /// Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub binding: Update<TokenBinding>,
+    /// Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub nkey: Update<Nkey>,
+}
+
+/// A change of an optional field.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Update<T> {
+    #[default]
+    Keep,
+    Set(T),
+    Remove,
+}
+
+impl<T: PartialEq> Update<T> {
+    /// Returns whether the field has lost a value.
+    fn apply_to(self, field: &mut Option<T>) -> bool {
+        let previous = match self {
+            Self::Keep => None,
+            Self::Set(value) => field.replace(value),
+            Self::Remove => field.take(),
+        };
+        previous.is_some() && previous != *field
+    }
 }
 
 /// Whether a user exists before a change.
@@ -66,9 +93,21 @@ pub enum Presence {
 impl fmt::Display for SecurityChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PutUser(UserChange { name, tags, password, .. }) => {
+            Self::PutUser(UserChange { name, tags, password, binding, nkey, .. }) => {
                 write!(f, "put user '{name}'")?;
                 tags.iter().try_for_each(|tags| write!(f, ", tags {tags:?}"))?;
+                match binding {
+                    Update::Keep => {}
+                    Update::Set(new) => {
+                        write!(f, ", tokens of {:?} with {:?} = {:?}", new.issuer, new.claim, new.subject)?
+                    }
+                    Update::Remove => f.write_str(", no tokens")?,
+                }
+                match nkey {
+                    Update::Keep => {}
+                    Update::Set(new) => write!(f, ", an nkey for the virtual host {:?}", new.vhost)?,
+                    Update::Remove => f.write_str(", no nkey")?,
+                }
                 password.iter().try_for_each(|_| f.write_str(", a new password"))
             }
             Self::RemoveUser(name) => write!(f, "remove user '{name}'"),
@@ -145,7 +184,7 @@ impl Security {
     }
 
     fn put_user(&mut self, change: UserChange) -> Result<(), Error> {
-        let UserChange { name, expected, tags, password } = change;
+        let UserChange { name, expected, tags, password, binding, nkey } = change;
         check_user_name(&name)?;
         let mut user = match (self.users.get(&name), expected) {
             (Some(_), Presence::Absent) => {
@@ -161,11 +200,45 @@ impl Security {
 
         user.tags = tags.unwrap_or(user.tags);
         user.password = password.unwrap_or(user.password);
+        let has_lost_binding = binding.apply_to(&mut user.binding);
+        let has_lost_nkey = nkey.apply_to(&mut user.nkey);
+        if has_lost_binding || has_lost_nkey {
+            user.id = self.changes + 1;
+        }
+
+        self.check_identities(&name, &user)?;
         if stored(&Named((&name, &user))) > USER_BYTES_MAX {
             let why = format!("the name, tags and salts of a user must not exceed {USER_BYTES_MAX} bytes in total");
             return Err(Error::new(Code::UnacceptableCredential, why));
         }
         self.users.insert(name, Arc::new(user));
+        Ok(())
+    }
+
+    fn check_identities(&self, name: &str, user: &User) -> Result<(), Error> {
+        if let Some(binding) = &user.binding {
+            let parts = [&binding.issuer, &binding.claim, &binding.subject];
+            if parts
+                .iter()
+                .any(|part| part.is_empty() || part.len() > TOKEN_NAME_BYTES_MAX || part.contains(char::is_control))
+            {
+                let why = format!(
+                    "an issuer, a claim and a subject must each have 1 to {TOKEN_NAME_BYTES_MAX} bytes without \
+                     control characters"
+                );
+                return Err(Error::new(Code::UnacceptableCredential, why));
+            }
+        }
+
+        let bound = user.binding.as_ref().and_then(|binding| self.user_bound_to(binding));
+        let keyed = user.nkey.as_ref().and_then(|nkey| self.user_with_nkey(&nkey.key));
+        for (holder, what) in [(bound, "issuer and subject"), (keyed, "nkey")] {
+            if let Some((other, _)) = holder
+                && other != name
+            {
+                return Err(Error::new(Code::DuplicateResource, format!("the user '{other}' already has this {what}")));
+            }
+        }
         Ok(())
     }
 
@@ -184,14 +257,14 @@ impl Security {
         self.put_user(UserChange { name, password, ..UserChange::default() })
     }
 
-    /// As in Kafka, a user ends with its last keys. One that has tags stays, and may log in by certificate.
+    /// As in Kafka, a user ends with its last keys. A user with tags, a token binding or an nkey stays.
     fn delete_keys(&mut self, name: String, algorithm: Algorithm) -> Result<(), Error> {
         let user = self.users.get_mut(&name).filter(|user| user.password.scram.contains_key(&algorithm));
         let absent = || format!("the user '{name}' has no credential for {}", algorithm.mechanism());
         let user = Arc::make_mut(user.ok_or_else(|| Error::new(Code::ResourceNotFound, absent()))?);
 
         user.password.scram.remove(&algorithm);
-        if user.password.scram.is_empty() && user.tags.is_empty() {
+        if user.password.scram.is_empty() && user.tags.is_empty() && user.binding.is_none() && user.nkey.is_none() {
             self.remove_user(&name)?;
         }
         Ok(())

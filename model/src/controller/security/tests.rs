@@ -11,7 +11,13 @@ fn keys(salt: &str) -> ScramKeys {
 fn put(name: &str, expected: Presence) -> SecurityChange {
     let scram = Algorithm::ALL.map(|algorithm| (algorithm, keys("old"))).into();
     let password = Some(Password { scram, is_one: true, imported: None });
-    SecurityChange::PutUser(UserChange { name: name.to_owned(), expected, tags: None, password })
+    SecurityChange::PutUser(UserChange {
+        name: name.to_owned(),
+        expected,
+        tags: None,
+        password,
+        ..UserChange::default()
+    })
 }
 
 fn set_keys(algorithm: Algorithm, keys: Option<ScramKeys>) -> SecurityChange {
@@ -100,4 +106,43 @@ fn the_authority_changes_in_two_steps() {
     assert_eq!(refusal(&mut security, SecurityChange::SwitchAuthority("c".into())), Code::DuplicateResource);
     security.apply(SecurityChange::SwitchAuthority("b".into())).unwrap();
     assert_eq!((security.authority, security.next_authority), (Some(authority("b")), None));
+}
+
+fn bind(name: &str, subject: &str) -> SecurityChange {
+    let binding = Update::Set(TokenBinding { issuer: "i".into(), claim: "sub".into(), subject: subject.into() });
+    SecurityChange::PutUser(UserChange { name: name.to_owned(), binding, ..UserChange::default() })
+}
+
+#[test]
+fn a_binding_is_unique_and_its_replacement_ends_the_logins() {
+    let mut security = Security::default();
+    security.apply(put("ann", Presence::Absent)).unwrap();
+    let first = security.users["ann"].id;
+    for change in
+        [bind("ann", "a"), bind("ann", "a"), set_keys(Algorithm::Sha256, None), set_keys(Algorithm::Sha512, None)]
+    {
+        security.apply(change).unwrap();
+        assert_eq!(security.users["ann"].id, first);
+    }
+    assert_eq!(refusal(&mut security, bind("bob", "a")), Code::DuplicateResource);
+    assert_eq!(refusal(&mut security, bind("bob", "")), Code::UnacceptableCredential);
+
+    security.apply(bind("ann", "b")).unwrap();
+    assert_ne!(security.users["ann"].id, first);
+    security.apply(bind("bob", "a")).unwrap();
+}
+
+#[test]
+fn an_nkey_is_unique_across_virtual_hosts_and_its_removal_ends_the_logins() {
+    let change =
+        |name: &str, nkey| SecurityChange::PutUser(UserChange { name: name.into(), nkey, ..UserChange::default() });
+    let key_in = |vhost: &str| Update::Set(Nkey { key: "U".into(), vhost: vhost.into() });
+    let mut security = Security::default();
+    security.apply(change("ann", key_in("/"))).unwrap();
+    assert_eq!(refusal(&mut security, change("bob", key_in("shop"))), Code::DuplicateResource);
+
+    let first = security.users["ann"].id;
+    security.apply(change("ann", Update::Remove)).unwrap();
+    assert_ne!(security.users["ann"].id, first);
+    assert!(security.user_with_nkey("U").is_none());
 }

@@ -1,4 +1,4 @@
-//! A user: its tags, which give it roles, and what is kept of its password.
+//! A user: its tags, which give it roles, what is kept of its password, and its other ways to log in.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,30 @@ pub struct User {
     pub tags: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub password: Password,
+    /// Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub binding: Option<TokenBinding>,
+    /// Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub nkey: Option<Nkey>,
+}
+
+/// Selects the OAuth tokens that prove a user. No two users have the same binding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenBinding {
+    /// The issuer's URL, so that giving its name to another issuer does not hand over the user.
+    pub issuer: String,
+    pub claim: String,
+    /// The value of the claim.
+    pub subject: String,
+}
+
+/// The public key with which a NATS client proves a user. No two users have the same key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Nkey {
+    pub key: String,
+    /// The virtual host of the connections that log in with the key.
+    pub vhost: String,
 }
 
 /// What a user may do on the admin port.
@@ -86,7 +110,7 @@ impl User {
     }
 }
 
-/// Empty for a user who logs in by certificate only.
+/// Empty for a user who logs in only by certificate, token or nkey.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password {
     #[serde(default, skip_serializing_if = "is_default")]

@@ -135,6 +135,7 @@ impl Wanted {
             expected: Presence::Either,
             tags: self.tags,
             password,
+            ..UserChange::default()
         }))
     }
 }

@@ -68,6 +68,8 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("migration_running", _) => "migrations are in progress",
         ("migration_stopped", _) => "problems are blocking a migration",
         ("migration_unattended", _) => "migrations are not reporting",
+        ("issuer_unreachable", _) => "key sets of OAuth issuers cannot be fetched",
+        ("issuers_differ", _) => "OAuth issuers have different settings on different nodes",
         ("migration_writes_refused", _) => "migrations have rejected writes",
         ("share_group_blocked", _) => "partitions cannot deliver records to a share group",
         ("unacknowledged", _) => "queues have a message that has been unacknowledged for a long time",

@@ -144,7 +144,7 @@ impl Access {
     fn judge_caller(&self, caller: &Caller, security: &Security, right: &Right<'_>) -> AccessDecision {
         match &caller.principal {
             Principal::Owner => AccessDecision::Unrestricted,
-            Principal::User { name, id } if security.users.get(name).is_some_and(|user| user.id == *id) => {
+            Principal::User { name, id, .. } if security.users.get(name).is_some_and(|user| user.id == *id) => {
                 self.judge(security, Asker { user: name, address: Some(caller.address.ip()) }, right)
             }
             _ => AccessDecision::NoUser,

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::Access;
 use super::decision_cache::DecisionCache;
+use super::expiry::Expiry;
 use super::quota::Throttle;
 use crate::config::UserFrom;
 use crate::metrics::ListenerLabel;
@@ -27,12 +28,18 @@ pub enum Principal {
     User {
         name: String,
         id: u64,
+        expiry: Expiry,
     },
     /// Whoever has the node token, or runs the node in its own process.
     Owner,
 }
 
 impl Principal {
+    /// A login that does not expire.
+    pub(super) fn of_user(name: &str, user: &User) -> Self {
+        Self::User { name: name.to_owned(), id: user.id, expiry: Expiry::default() }
+    }
+
     /// The name that clients see.
     pub fn name(&self) -> &str {
         match self {
@@ -147,7 +154,7 @@ impl Access {
         let handshake = async { self.tls_server().ok_or(io::Error::other(NO_CERTIFICATE))?.accept(stream).await };
         let accepted = timeout(within, handshake).await.unwrap_or_else(|late| Err(late.into()));
         let (stream, certificate) = accepted.inspect_err(|error| self.note_refusal(&plain, "TLS fails: ", error))?;
-        let certified = certificate.and_then(|der| self.name_in(&der));
+        let certified = certificate.and_then(|der| name_in(&der, self.settings().user_from));
         Ok((stream, Caller { is_encrypted: true, certified, ..plain }))
     }
 
@@ -156,18 +163,9 @@ impl Access {
         limit.max(self.settings().handshake_timeout)
     }
 
-    fn name_in(&self, certificate: &[u8]) -> Option<String> {
-        let certificate = wire::tls::Certificate::read(certificate)?;
-        match self.settings().user_from {
-            UserFrom::CommonName => certificate.common_name().map(str::to_owned),
-            UserFrom::AlternativeName => certificate.dns_name().map(str::to_owned),
-            UserFrom::Subject => certificate.subject(),
-        }
-    }
-
     /// The caller's user as the image has it now.
     pub fn user(&self, caller: &Caller) -> Option<Arc<User>> {
-        let Principal::User { name, id } = &caller.principal else { return None };
+        let Principal::User { name, id, .. } = &caller.principal else { return None };
         self.image.borrow().security().users.get(name).filter(|user| user.id == *id).cloned()
     }
 
@@ -187,6 +185,15 @@ impl Access {
         }
         let is_trusted = self.user(caller).is_some_and(|user| user.has(Role::Admin) || user.has_tag("impersonator"));
         if is_trusted { None } else { Some(caller.principal.name()) }
+    }
+}
+
+fn name_in(certificate: &[u8], user_from: UserFrom) -> Option<String> {
+    let certificate = wire::tls::Certificate::read(certificate)?;
+    match user_from {
+        UserFrom::CommonName => certificate.common_name().map(str::to_owned),
+        UserFrom::AlternativeName => certificate.dns_name().map(str::to_owned),
+        UserFrom::Subject => certificate.subject(),
     }
 }
 

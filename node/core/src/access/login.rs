@@ -40,6 +40,8 @@ impl ScramExchange {
 }
 
 impl Access {
+    /// An OAuth token can take the place of the password. The name is then ignored.
+    ///
     /// # Errors
     /// `WrongLogin` or `Unsure`.
     pub fn log_in<'a>(
@@ -56,13 +58,22 @@ impl Access {
                 return Ok(principal);
             }
 
-            self.catch_up_before_refusal(began).await?;
+            let is_token = self.tokens().is_oauth_token(password);
+            if is_token {
+                match self.tokens().log_in_by_token(caller, password).await {
+                    // The node has caught up by now, and a new password may only look like a token.
+                    Err(AccessError::WrongLogin) => {}
+                    outcome => return outcome,
+                }
+            } else {
+                self.catch_up_before_refusal(began).await?;
+            }
             if self.image().security().changes != changes
                 && let Some(principal) = self.check(caller, name, password, known).await
             {
                 return Ok(principal);
             }
-            Err(self.wrong_login(caller, name))
+            Err(if is_token { AccessError::WrongLogin } else { self.wrong_login(caller, name) })
         })
     }
 
@@ -80,7 +91,7 @@ impl Access {
         let name = str::from_utf8(name).ok()?;
         if let Some(user) = self.image().security().users.get(name) {
             let fits = self.0.checker.fits(name, &user.password, password).await;
-            return fits.then(|| Principal::User { name: name.to_owned(), id: user.id });
+            return fits.then(|| Principal::of_user(name, user));
         }
 
         let is_loopback = caller.address.ip().to_canonical().is_loopback();
@@ -182,10 +193,10 @@ impl Access {
     }
 
     pub fn principal(&self, name: &str) -> Option<Principal> {
-        self.image().security().users.get(name).map(|user| Principal::User { name: name.to_owned(), id: user.id })
+        self.image().security().users.get(name).map(|user| Principal::of_user(name, user))
     }
 
-    async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), AccessError> {
+    pub(super) async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), AccessError> {
         sleep_until(began + REFUSED_AFTER).await;
         if self.is_current().await { Ok(()) } else { Err(AccessError::Unsure) }
     }

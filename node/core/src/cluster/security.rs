@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::NodeId;
-use model::controller::security::{Grant, Presence, Role, SecurityChange, UserChange};
+use model::controller::security::{Grant, Presence, Role, SecurityChange, Update, UserChange};
 use model::controller::{self, Code, Command};
 use model::level::Level;
 use model::named::Named;
@@ -81,6 +81,9 @@ impl Cluster {
         }
 
         for change in &changes {
+            if let SecurityChange::PutUser(UserChange { nkey: Update::Set(nkey), .. }) = change {
+                access::parse_nkey(&nkey.key)?;
+            }
             if let SecurityChange::PutGrant(grant) = change {
                 check_expressions(grant)?;
                 tokio::task::yield_now().await;
@@ -138,7 +141,13 @@ impl Cluster {
             }
             let password = Some(passwords::keys_of(password).await?);
             let tags = Some([Role::Operator.tag().to_owned()].into());
-            let user = UserChange { name: name.to_owned(), expected: Presence::Absent, tags, password };
+            let user = UserChange {
+                name: name.to_owned(),
+                expected: Presence::Absent,
+                tags,
+                password,
+                ..UserChange::default()
+            };
             self.secure_one(caller, SecurityChange::PutUser(user)).await?;
             let image = self.image();
             let grants = image.topology.vhosts.keys().map(|vhost| Grant::of_everything(name, vhost));

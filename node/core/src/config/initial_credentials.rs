@@ -50,6 +50,7 @@ impl InitialCredentials {
             expected: Presence::Absent,
             tags: Some(vec![Role::Admin.tag().to_owned()]),
             password: Some(self.password),
+            ..UserChange::default()
         };
         [SecurityChange::FirstAuthority(self.authority), SecurityChange::PutUser(user), SecurityChange::PutGrant(grant)]
     }

@@ -1,5 +1,5 @@
 //! The one table of settings: name, help, how to set and show it. File, environment, flags, `--print-config` and "did
-//! you mean" read it. Invariant: every field of `Settings` that can be set has exactly one row.
+//! you mean" read it. Invariant: every field of `Settings` that can be set has exactly one row, except `oauth`.
 
 use super::settings::Settings;
 use super::units::{ByteSize, Raw, Setting};

@@ -15,6 +15,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::Secret;
 use super::keys::{self, KEYS, PREFIX};
+use super::oauth::split_setting;
 use super::settings::Settings;
 use super::units::Raw;
 
@@ -105,7 +106,7 @@ pub struct Sources {
 #[derive(Clone, Debug)]
 pub struct Loaded {
     pub settings: Settings,
-    origin: BTreeMap<&'static str, Source>,
+    origin: BTreeMap<String, Source>,
     /// The path of the file, if it sets nothing.
     empty_file: Option<String>,
 }
@@ -155,7 +156,16 @@ impl Loaded {
             format!("# {}\n{setting:<width$}  # {source}{note}\n", key.help)
         };
         let shown = KEYS.iter().filter(|key| !keys::HIDDEN.contains(&key.name) || self.origin.contains_key(key.name));
-        shown.map(line).collect()
+        let mut text: String = shown.map(line).collect();
+        for (name, issuer) in &self.settings.oauth {
+            text += &format!("# The OAuth issuer {name}.\n");
+            for (key, value) in issuer.show() {
+                let key = format!("oauth.{name}.{key}");
+                let setting = format!("{key} = {value}");
+                text += &format!("{setting:<width$}  # {}\n", self.source(&key));
+            }
+        }
+        text
     }
 }
 
@@ -193,12 +203,18 @@ impl Loader {
     }
 
     fn set(&mut self, name: &str, raw: &Raw, source: Source) {
-        let Some(key) = keys::find(name) else {
+        let settings = &mut self.loaded.settings;
+        let result = if let Some(key) = keys::find(name) {
+            (key.set)(settings, raw)
+        } else if let Some(setting) = name.strip_prefix("oauth.") {
+            split_setting(setting)
+                .and_then(|(issuer, key)| settings.oauth.entry(issuer.to_owned()).or_default().set(key, raw))
+        } else {
             return self.problem(source, unknown(name));
         };
-        match (key.set)(&mut self.loaded.settings, raw) {
+        match result {
             Ok(()) => {
-                self.loaded.origin.insert(key.name, source);
+                self.loaded.origin.insert(name.to_owned(), source);
             }
             Err(text) => self.problem(source, format!("{name}: {text}")),
         }
@@ -215,7 +231,9 @@ impl Loader {
 
     fn assignment(&mut self, assignment: &str) {
         let secret = SECRETS.into_iter().find(|name| assignment.trim_start().starts_with(name));
-        let source = Source::Flag(match secret {
+        // The URL of an issuer could contain a password.
+        let of_issuer = assignment.split('=').next().filter(|name| name.trim_start().starts_with("oauth."));
+        let source = Source::Flag(match secret.or(of_issuer) {
             Some(name) => format!("--set {name}=..."),
             None => format!("--set {assignment}"),
         });
@@ -277,7 +295,9 @@ fn unknown(name: &str) -> String {
 }
 
 fn is_section(name: &str) -> bool {
-    KEYS.iter().any(|key| key.name.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
+    name == "oauth"
+        || name.starts_with("oauth.")
+        || KEYS.iter().any(|key| key.name.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
 }
 
 fn raw(value: &Spanned<DeValue<'_>>) -> Option<Raw> {

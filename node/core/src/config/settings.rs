@@ -1,6 +1,7 @@
 //! The settings of a server process: the node's `Config`, and what concerns only the process (logging, threads).
 //! Owns the defaults of a node started without any configuration.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use super::resources::Resources;
 use super::text;
 use super::units::LogFormat;
 use super::{
-    Amqp, ArchiveConfig, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, OnFailure, Raft, Redis, Secret,
-    Security, Storage,
+    Amqp, ArchiveConfig, AutoCreate, Config, Extras, Issuer, Limits, Listener, Listeners, Nats, OnFailure, Raft, Redis,
+    Secret, Security, Storage,
 };
 
 /// Everything that can be set.
@@ -19,6 +20,7 @@ use super::{
 pub struct Settings {
     pub node: Config,
     pub security: Security,
+    pub oauth: BTreeMap<String, Issuer>,
     pub redis: Redis,
     pub nats: Nats,
     pub kafka_extra: KafkaExtra,
@@ -62,6 +64,7 @@ impl Default for Settings {
         Self {
             node,
             security: Security::default(),
+            oauth: BTreeMap::new(),
             redis: Redis::default(),
             nats: Nats::default(),
             kafka_extra: KafkaExtra::default(),
@@ -99,6 +102,7 @@ impl Settings {
             archive_scrub_interval: self.archive_scrub_interval,
             on_failure: self.on_failure,
             buffers: self.resources.buffers,
+            oauth: self.oauth.clone(),
         }
     }
 

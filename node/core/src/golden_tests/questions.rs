@@ -27,7 +27,7 @@ use crate::rpc::questions::{
     Answered, Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
 };
-use crate::rpc::security::{InsecureClient, Lack, NodeSecurity};
+use crate::rpc::security::{InsecureClient, IssuerReport, Lack, NodeSecurity};
 use crate::rpc::tools;
 use crate::rpc::transactions::{TransactionAnswer, TransactionQuestion};
 
@@ -176,6 +176,15 @@ fn archiver() -> ArchiverReport {
 fn certificate_fault() {
     check("18/certificate-fault", |golden| {
         let report = NodeSecurity { certificate_fault: Some("expired".to_owned()), ..NodeSecurity::default() };
+        pin(golden, "NodeSecurity", &Report(report));
+    });
+}
+
+#[test]
+fn oauth_issuers() {
+    check("19/oauth-issuers", |golden| {
+        let issuer = IssuerReport { settings: "[]".to_owned(), fault: Some("down".to_owned()) };
+        let report = NodeSecurity { issuers: [("k8s".to_owned(), issuer)].into(), ..NodeSecurity::default() };
         pin(golden, "NodeSecurity", &Report(report));
     });
 }
@@ -337,6 +346,7 @@ fn security() -> NodeSecurity {
         visitors,
         lacks: vec![lack()],
         has_forgotten_lacks: true,
+        issuers: Default::default(),
     }
 }
 

@@ -87,7 +87,7 @@ pub async fn plan_user(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(
     if expected == Presence::Present && tags.is_none() && password.is_none() {
         return Ok(());
     }
-    add_change(planner, SecurityChange::PutUser(UserChange { name, expected, tags, password }))
+    add_change(planner, SecurityChange::PutUser(UserChange { name, expected, tags, password, ..UserChange::default() }))
 }
 
 /// A user with the tags that the entry asks for. A role is stored as a tag.

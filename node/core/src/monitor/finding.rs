@@ -112,6 +112,10 @@ pub enum Finding {
     MigrationUnattended { notice: MigrationNotice },
     /// A read-only topic of a migration has rejected a write within the last 10 minutes.
     MigrationWritesRefused { notice: MigrationNotice },
+    /// A node has failed to fetch the keys of an OAuth issuer for three hours, or has none of its keys.
+    IssuerUnreachable { node: u32, reason: String },
+    /// Two nodes have different settings for an OAuth issuer, so they accept different tokens.
+    IssuersDiffer { reason: String },
     /// A migration is in progress.
     MigrationRunning { notice: MigrationNotice },
     /// A node is drained.
@@ -140,7 +144,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 34] = [
+pub(super) const MEASURED: [FindingKind; 35] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("no_majority"),
@@ -175,6 +179,7 @@ pub(super) const MEASURED: [FindingKind; 34] = [
     warning("migration_stopped"),
     warning("migration_unattended"),
     warning("migration_writes_refused"),
+    warning("issuer_unreachable"),
 ];
 
 const fn problem(name: &'static str) -> FindingKind {
@@ -237,6 +242,8 @@ impl Finding {
             Self::MigrationStopped { .. } => warning("migration_stopped"),
             Self::MigrationUnattended { .. } => warning("migration_unattended"),
             Self::MigrationWritesRefused { .. } => warning("migration_writes_refused"),
+            Self::IssuerUnreachable { .. } => warning("issuer_unreachable"),
+            Self::IssuersDiffer { .. } => warning("issuers_differ"),
             Self::MigrationRunning { .. } => FindingKind { name: "migration_running", severity: Severity::Note },
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
             Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
@@ -262,6 +269,7 @@ impl Finding {
             | Self::NodeFailed { node, .. }
             | Self::NodeSlow { node, .. }
             | Self::CertificateInvalid { node, .. }
+            | Self::IssuerUnreachable { node, .. }
             | Self::NodeUnready { node, .. }
             | Self::NodeStalls { node }
             | Self::ClockWrong { node, .. }
@@ -276,7 +284,7 @@ impl Finding {
         let partitions =
             |count: u64| if count == 1 { "1 partition has".to_owned() } else { format!("{count} partitions have") };
         match self {
-            Self::Fork { reason } => reason.clone(),
+            Self::Fork { reason } | Self::IssuersDiffer { reason } => reason.clone(),
             Self::ReplicasDiffer { difference } => difference.to_string(),
             Self::NoMajority { missing } => {
                 let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
@@ -295,6 +303,7 @@ impl Finding {
             Self::CertificateInvalid { node, reason } => {
                 format!("TLS clients reject the certificate of node {node}: {reason}")
             }
+            Self::IssuerUnreachable { node, reason } => format!("node {node} cannot fetch the keys of {reason}"),
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
             Self::FoundersMissing { nodes } => {
                 format!("the cluster is waiting for {nodes} of its initial nodes to register")
@@ -367,6 +376,8 @@ impl Finding {
                 "Renew the files in `tls.certificate` and `tls.key`. To replace the cluster's built-in CA, run \
                  `flotilla tls rotate`."
             }
+            Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",
+            Self::IssuersDiffer { .. } => "Give all nodes the same `oauth` settings.",
             Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",
             Self::UnderReplicated { .. } => "Do not stop another node until these replicas are in sync.",
             Self::ArchiveDamaged { .. } => {

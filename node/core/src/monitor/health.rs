@@ -15,6 +15,7 @@ use super::Monitor;
 use super::archive::archive_findings;
 use super::disk_quotas::{disk_quota_findings, show_disk_quotas};
 use super::finding::{Finding, MEASURED, Severity};
+use super::issuers::{issuer_findings, unreachable_issuers};
 use super::migrations::{migration_findings, show_migrations};
 use super::racks::rack_findings;
 use crate::cluster::{NodeFault, NodeReport};
@@ -62,12 +63,13 @@ impl Monitor {
             self.ask_each(Security {}),
             Box::pin(self.archiver.status())
         );
+        let issuers = issuer_findings(&reports);
         let faults = reports.into_iter().filter_map(|(node, report)| {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
         });
         let bounds = reached.into_iter().map(Finding::of_bound);
         let long = long.unwrap_or_default().into_iter().map(|held| Finding::LongTransaction { held });
-        faults.chain(bounds).chain(long).chain(archive_findings(&archive)).collect()
+        faults.chain(issuers).chain(bounds).chain(long).chain(archive_findings(&archive)).collect()
     }
 
     async fn low_disks(&self) -> Vec<Finding> {
@@ -115,6 +117,7 @@ impl Monitor {
         reported.extend(archive_findings(&archive));
         reported.extend(self.show_limits());
         reported.extend(show_migrations(self));
+        reported.extend(unreachable_issuers(self.node_id(), &self.cluster.access().tokens().reports()));
         reported.extend(self.disk_alarms().iter().map(|node| Finding::DiskLow { node: node.0, advice: String::new() }));
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });

@@ -37,6 +37,7 @@ impl Finding {
             | Self::MigrationUnattended { .. }
             | Self::MigrationWritesRefused { .. }
             | Self::MigrationRunning { .. } => "#a-migration-is-in-progress",
+            Self::IssuerUnreachable { .. } | Self::IssuersDiffer { .. } => "#logins-by-token-fail",
             Self::LenientRules => "#authorization-is-not-strict",
             Self::Drained { .. } | Self::Leaving { .. } => "#a-node-is-drained-or-decommissioned",
         })

@@ -1,5 +1,6 @@
 //! A node's report of its security settings and insecure clients, which is collected before the cluster's security is
 //! tightened. The types are encoded with field names (ADR 019).
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::controller::security::Right;
@@ -22,6 +23,18 @@ pub struct NodeSecurity {
     /// There were more than the list holds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_forgotten_lacks: bool,
+    /// The OAuth issuers by name. Peer format 19.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub issuers: BTreeMap<String, IssuerReport>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuerReport {
+    /// The settings that must be equal on all nodes, as a text to compare.
+    pub settings: String,
+    /// Why the node cannot fetch the issuer's keys, if that needs attention.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fault: Option<String>,
 }
 
 /// A right that a user lacked when it asked for it.

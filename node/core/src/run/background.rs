@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::parts::Parts;
+use crate::access::keep_tokens;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::judge::Judge;
 use crate::config::OnFailure;
@@ -63,6 +64,9 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("disk use", measure_disk_use(rooms.clone())));
     running.spawn(tasks.endless("disk quotas", measure_disk_quotas(rooms.clone())));
     running.spawn(tasks.endless("tenants' queue history", reclaim_tenant_history(queues.clone())));
+    if !rooms.access.tokens().issuers().is_empty() {
+        running.spawn(tasks.endless("tokens", keep_tokens(rooms.access.clone(), engine.clone())));
+    }
     running
 }
 

@@ -8,7 +8,7 @@ use model::{NodeId, StoreId};
 use tokio::sync::{Semaphore, watch};
 
 use super::{Addresses, Error};
-use crate::access::Access;
+use crate::access::{Access, Verifier};
 use crate::actors::OPENINGS;
 use crate::base::{Base, Context, Membership};
 use crate::cluster::bootstrap::Bootstrap;
@@ -140,7 +140,8 @@ pub(super) fn build_rooms(
     let optional = extras.all_listeners();
     let mut security = extras.security;
     security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
-    let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?)?;
+    let verifier = Verifier::load(extras.oauth, seams.engine.issuer_client(), engine.as_ref())?;
+    let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?, verifier)?;
     let rooms = Rooms::new(base, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
 
     let bootstrap =

@@ -344,7 +344,7 @@ async fn a_waiting_fetch_wakes_for_a_record_and_for_a_lost_right() {
     secure(SecurityChange::AddAcl(read(Kind::Group, GROUP))).await;
     secure(SecurityChange::Authorize(Authorization::Closed)).await;
     let id = scene.rooms.image().security().users["bob"].id;
-    let bob = owner.as_principal(Principal::User { name: "bob".to_owned(), id });
+    let bob = owner.as_principal(Principal::User { name: "bob".to_owned(), id, expiry: Default::default() });
 
     let session = scene.session();
     let mut fetch = session.fetch(&bob, fetched(JOBS));

@@ -26,6 +26,11 @@ pub fn check(loaded: &Loaded) -> Vec<Problem> {
     for (key, text) in loaded.settings.archive.problems() {
         findings.expect(false, key, || text.to_owned());
     }
+    for (name, issuer) in &loaded.settings.oauth {
+        for (key, text) in issuer.problems() {
+            findings.expect(false, &format!("oauth.{name}.{key}"), || text.to_owned());
+        }
+    }
     findings.found
 }
 

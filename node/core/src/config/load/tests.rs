@@ -161,3 +161,39 @@ fn characters_that_come_with_pasting_are_named() {
         assert!(problems.contains(words), "{problems}");
     }
 }
+
+const ISSUER: &str = "[oauth.k8s]\nissuer = 'https://issuer.test'\naudience = 'flotilla'\n";
+
+#[test]
+fn issuers_come_from_every_source_and_are_printed() {
+    let mut sources = with_file(ISSUER);
+    sources.variables.push(("FLOTILLA__OAUTH__K8S__PORTS".to_owned(), "kafka,nats".to_owned()));
+    sources.assignments.push("oauth.k8s.keys=http://[::1]:8080/keys".to_owned());
+    let loaded = load(&sources).unwrap();
+
+    let issuer = &loaded.settings.oauth["k8s"];
+    assert!(issuer.serves("nats") && !issuer.serves("admin"));
+    assert_eq!(issuer.keys_url(), Some("http://[::1]:8080/keys"));
+    assert_eq!(load(&with_file(&loaded.print())).unwrap().settings.oauth, loaded.settings.oauth);
+}
+
+#[test]
+fn unsafe_issuers_are_rejected() {
+    for (assignment, expected) in [
+        ("k8s.audience=", "must be set"),
+        ("k8s.audience=https://issuer.test", "must differ"),
+        ("k8s.issuer=http://issuer.test", "https://"),
+        ("k8s.keys=http://localhost.test/keys", "https://"),
+        ("k8s.keys=https://ann:pencil@issuer.test/keys", "without a user name"),
+        ("k8s.bearer_file=token", "requires a URL"),
+        ("k8s.ports=", "one or more"),
+        ("k8s.ports=peer", "one or more"),
+        ("k8s.client_secret=pencil", "unknown setting"),
+        ("issuer=x", "oauth.NAME.KEY"),
+    ] {
+        let mut sources = with_file(ISSUER);
+        sources.assignments.push(format!("oauth.{assignment}"));
+        let text = load(&sources).unwrap_err().to_string();
+        assert!(text.contains(expected) && !text.contains("pencil"), "{text}");
+    }
+}

@@ -1,0 +1,80 @@
+//! Fetches the keys of OAuth issuers, with one connection for each request. Uses no proxy, and follows no redirect.
+//! Errors name only the host of a URL, and never contain the bearer token or a response body.
+
+use std::io;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::handshake;
+use hyper::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
+use hyper::{Request, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+use node_core::seams::issuers::{IssuerClient, IssuerRequest, KEY_SET_BYTES_MAX};
+use node_core::seams::{Net, TcpNet, tls};
+
+use crate::transport::{drive, system_cas};
+
+pub struct HttpIssuerClient;
+
+impl IssuerClient for HttpIssuerClient {
+    fn get<'a>(&'a self, request: IssuerRequest<'a>) -> BoxFuture<'a, io::Result<Vec<u8>>> {
+        Box::pin(async move {
+            let uri: Uri = request.url.parse().map_err(io::Error::other)?;
+            let fetched = fetch(&uri, request).await;
+            fetched.map_err(|error| io::Error::other(format!("{}: {error}", uri.host().unwrap_or_default())))
+        })
+    }
+}
+
+async fn fetch(uri: &Uri, request: IssuerRequest<'_>) -> io::Result<Vec<u8>> {
+    let authority = uri.authority().ok_or_else(|| io::Error::other("the URL has no host"))?;
+    let is_encrypted = uri.scheme_str() != Some("http");
+    let port = authority.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
+    let address = format!("{}:{port}", authority.host());
+
+    let mut stream = TcpNet.connect(&address).await?;
+    if is_encrypted {
+        let client = tls_client(request)?;
+        stream = client.connect_to("the issuer", stream, &address).await?;
+    }
+
+    // Kubernetes responds to `Accept: application/json` with 406.
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let mut head = Request::get(format!("{}{query}", uri.path()))
+        .header(HOST, authority.as_str())
+        .header(ACCEPT, "*/*")
+        .header(USER_AGENT, "flotilla");
+    if let Some(token) = request.bearer {
+        head = head.header(AUTHORIZATION, format!("Bearer {token}"));
+    }
+    let message = head.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
+
+    let (mut sender, driver) = handshake::<_, Empty<Bytes>>(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    let mut driver = driver.map(drop).boxed().fuse();
+    let response = drive(&mut driver, sender.send_request(message)).await.map_err(io::Error::other)?;
+    if response.status() != StatusCode::OK {
+        return Err(io::Error::other(format!("the response has the status {}", response.status())));
+    }
+    drive(&mut driver, read(response.into_body())).await
+}
+
+fn tls_client(request: IssuerRequest<'_>) -> io::Result<tls::Client> {
+    let Some(path) = request.ca.or(system_cas()) else {
+        return Err(io::Error::other("this machine has no CA certificates: install them, or set oauth.NAME.ca"));
+    };
+    tls::Pem::read(path).and_then(|ca| tls::Client::new(&ca, None)).map_err(io::Error::other)
+}
+
+async fn read(mut body: Incoming) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        bytes.extend_from_slice(&frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
+        if bytes.len() > KEY_SET_BYTES_MAX {
+            return Err(io::Error::other(format!("the response is larger than {KEY_SET_BYTES_MAX} bytes")));
+        }
+    }
+    Ok(bytes)
+}
