@@ -7,7 +7,7 @@ use wire::compression::Compression;
 use wire::kafka::messages::{AnyRequest, AnyResponse};
 use wire::kafka::{ApiKey, batch, frame, produce_legacy};
 use wire::resp;
-use wire::sasl::{Hash, Keys, Plain, scram};
+use wire::sasl::{Bearer, Hash, Keys, Plain, scram};
 
 /// Cap of every decompression here.
 pub const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
@@ -104,6 +104,9 @@ pub fn decompress(bytes: &[u8]) {
 pub fn sasl(bytes: &[u8]) {
     if let Ok(plain) = Plain::read(bytes) {
         assert_eq!(plain.write(), bytes);
+    }
+    if let Ok(bearer) = Bearer::read(bytes) {
+        assert!(Bearer::read(&bearer.write()).is_ok_and(|again| again == bearer));
     }
     if let Ok(greeting) = scram::Greeting::read(bytes) {
         let again = scram::Greeting::read(scram::Client::new(&greeting.name, "nonce").message.as_bytes());

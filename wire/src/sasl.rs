@@ -1,4 +1,5 @@
-//! SASL's messages, for every protocol that has logins: PLAIN (RFC 4616) and SCRAM (RFC 5802, RFC 7677).
+//! SASL's messages, for every protocol that has logins: PLAIN (RFC 4616), SCRAM (RFC 5802, RFC 7677) and
+//! OAUTHBEARER (RFC 7628).
 //! Never: knows a user, draws a random number, or puts a part of a message into an error.
 
 mod hash;
@@ -7,6 +8,9 @@ pub mod scram;
 mod tests;
 
 pub use hash::{Hash, Keys, Salting};
+
+/// The largest frame or line that carries a login: a token of 16 KiB, and 8 KiB for the client's other fields.
+pub const LOGIN_BYTES_MAX: usize = 24 << 10;
 
 /// Why a login fails. Clients get one text for all causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,5 +52,39 @@ impl<'a> Plain<'a> {
     #[must_use]
     pub fn write(&self) -> Vec<u8> {
         [self.identity, self.name, self.password].join(&0)
+    }
+}
+
+/// The client's first message of OAUTHBEARER, unchecked (RFC 7628, section 3.1).
+#[derive(PartialEq, Eq)]
+pub struct Bearer<'a> {
+    pub token: &'a str,
+}
+
+impl<'a> Bearer<'a> {
+    /// The server's response to an invalid token. The login fails once the client has sent [`Self::ACKNOWLEDGEMENT`].
+    pub const REJECTION: &'static [u8] = br#"{"status":"invalid_token"}"#;
+    pub const ACKNOWLEDGEMENT: &'static [u8] = b"\x01";
+
+    /// Ignores the authorization id and any extensions (KIP-342), because the token alone identifies the user.
+    ///
+    /// # Errors
+    /// `Malformed`.
+    pub fn read(message: &'a [u8]) -> Result<Self, Error> {
+        let message = str::from_utf8(message).map_err(|_| Error::Malformed)?;
+        let mut parts = message.strip_suffix("\x01\x01").ok_or(Error::Malformed)?.split('\x01');
+        if !parts.next().is_some_and(|header| header.starts_with("n,") || header.starts_with("y,")) {
+            return Err(Error::Malformed);
+        }
+
+        match parts.find_map(|pair| pair.strip_prefix("auth=")?.split_once(' ')) {
+            Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => Ok(Self { token: token.trim_ascii() }),
+            _ => Err(Error::Malformed),
+        }
+    }
+
+    #[must_use]
+    pub fn write(&self) -> Vec<u8> {
+        format!("n,,\x01auth=Bearer {}\x01\x01", self.token).into_bytes()
     }
 }

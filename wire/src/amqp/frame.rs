@@ -13,9 +13,8 @@ pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\0\0\x09\x01";
 const OLD_PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x01\x01\0\x09";
 /// The smallest frame_max that may be negotiated: until then no peer may send more (clause 4.2.3 of the specification).
 pub const FRAME_MIN_BYTES: usize = 4096;
-/// Limit of a frame from a client before connection.tune-ok, as RabbitMQ has it: client properties and SASL responses
-/// of some clients pass 4096.
-pub const UNTUNED_FRAME_BYTES: usize = 8192;
+/// Limit of a frame from a client before connection.tune-ok. The password in connection.start-ok can be a token.
+pub const UNTUNED_FRAME_BYTES: usize = crate::sasl::LOGIN_BYTES_MAX;
 /// Tolerance above frame_max, because some clients count only the payload. RabbitMQ tolerates the same.
 pub const EXCESS_BYTES: u64 = 8;
 /// Bytes of a frame besides its payload.

@@ -1,8 +1,9 @@
 //! Reads the operations of a client: a line of words, and for a publish the bytes that the line announces.
 
 use super::Message;
+use crate::sasl::LOGIN_BYTES_MAX;
 
-/// The longest line, with its end.
+/// The longest line, with its end. Only CONNECT may be longer, because it can carry a token.
 pub const LINE_BYTES_MAX: usize = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +51,9 @@ pub enum Error {
 /// # Errors
 /// The bytes begin no operation.
 pub fn next(input: &[u8], payload_max: usize) -> Result<Next<'_>, Error> {
-    let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
-        return if input.len() < LINE_BYTES_MAX { Ok(Next::Needs(input.len() + 1)) } else { Err(Error::LongLine) };
+    let line_max = if begins_connect(input) { LOGIN_BYTES_MAX } else { LINE_BYTES_MAX };
+    let Some(end) = input.iter().take(line_max).position(|byte| *byte == b'\n') else {
+        return if input.len() < line_max { Ok(Next::Needs(input.len() + 1)) } else { Err(Error::LongLine) };
     };
     let line = str::from_utf8(&input[..end]).map_err(|_| Error::Malformed)?;
     let mut words = line.split_ascii_whitespace();
@@ -82,6 +84,10 @@ pub fn next(input: &[u8], payload_max: usize) -> Result<Next<'_>, Error> {
         _ => return Err(Error::Unknown),
     };
     Ok(Next::Whole(operation, end + 1))
+}
+
+fn begins_connect(input: &[u8]) -> bool {
+    input.first_chunk::<8>().is_some_and(|start| start.eq_ignore_ascii_case(b"CONNECT "))
 }
 
 /// The line of a publish, or of a delivered message.

@@ -1,6 +1,7 @@
 //! Operations, messages and headers against known bytes. Also keeps the seeds of the fuzz target current.
 
 use super::{Error, Headers, Message, Next, Operation, Reply, fields, next, next_reply};
+use crate::sasl::LOGIN_BYTES_MAX;
 use crate::testing::check_seed;
 
 const PAYLOAD_MAX: usize = 100;
@@ -42,6 +43,16 @@ fn malformed_and_oversized_operations_are_refused() {
         assert_eq!(next(bytes.as_bytes(), PAYLOAD_MAX), Err(error), "{name}");
     }
     assert_eq!(next(&[b'x'; 4_096], PAYLOAD_MAX), Err(Error::LongLine));
+}
+
+#[test]
+fn only_connect_has_room_for_a_token() {
+    let options = "x".repeat(LOGIN_BYTES_MAX - "CONNECT \r\n".len());
+    let longest = format!("CONNECT {options}\r\n");
+    assert_eq!(next(longest.as_bytes(), PAYLOAD_MAX), Ok(Next::Whole(Operation::Connect(&options), longest.len())));
+    for line in [format!("CONNECT x{options}\r\n"), format!("SUB {options} 1\r\n")] {
+        assert_eq!(next(line.as_bytes(), PAYLOAD_MAX), Err(Error::LongLine));
+    }
 }
 
 #[test]

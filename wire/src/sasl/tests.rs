@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::scram::{Challenge, Client, Greeting};
-use super::{Error, Hash, Keys, Plain, Salting};
+use super::{Bearer, Error, Hash, Keys, Plain, Salting};
 use crate::testing::check_seed;
 
 const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
@@ -86,4 +86,22 @@ fn plain_has_exactly_three_parts() {
         assert_eq!(Plain::read(malformed).err(), Some(Error::Malformed));
     }
     check_seed("sasl", "plain", &plain.write());
+}
+
+#[test]
+fn a_bearer_token_is_found_among_extensions() {
+    let written = Bearer { token: "a.b.c" }.write();
+    for message in [&written[..], b"n,a=ann,\x01host=node1\x01auth=bearer  a.b.c\x01trace=1\x01\x01"] {
+        assert_eq!(Bearer::read(message).map(|bearer| bearer.token), Ok("a.b.c"));
+    }
+    for malformed in [
+        Bearer::ACKNOWLEDGEMENT,
+        b"n,,\x01\x01",
+        b"n,,\x01auth=Bearer a.b.c\x01",
+        b"n,,\x01auth=Basic a.b.c\x01\x01",
+        b"p=tls-unique,,\x01auth=Bearer a.b.c\x01\x01",
+    ] {
+        assert_eq!(Bearer::read(malformed).err(), Some(Error::Malformed));
+    }
+    check_seed("sasl", "bearer", &written);
 }

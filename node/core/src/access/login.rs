@@ -176,6 +176,13 @@ impl Access {
         self.wrong_login(caller, b"")
     }
 
+    /// Refuses a login that exceeds the size limit of its port, and was therefore not read.
+    pub async fn refuse_oversized_login(&self, caller: &Caller) -> AccessError {
+        tokio::time::sleep(REFUSED_AFTER).await;
+        self.note_refusal(caller, "invalid token: ", "the login is too large; a token can have up to 16 KiB");
+        AccessError::WrongLogin
+    }
+
     pub async fn refuse_token(&self, caller: &Caller) -> AccessError {
         tokio::time::sleep(REFUSED_AFTER).await;
         self.refuse(caller, AccessError::WrongToken)
