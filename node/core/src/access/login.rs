@@ -105,7 +105,7 @@ impl Access {
         let keys = self.scram_keys(&greeting.name, algorithm);
         let (salt, iterations) = match &keys {
             Some(keys) => (decode(&keys.salt), keys.iterations),
-            None => (self.decoy_salt(&greeting.name, algorithm), *ITERATIONS.start()),
+            None => (decoy_salt(self, &greeting.name, algorithm), *ITERATIONS.start()),
         };
         ScramExchange { algorithm, challenge: greeting.challenge(&passwords::generate(), &salt, iterations), keys }
     }
@@ -137,14 +137,6 @@ impl Access {
 
     fn scram_keys(&self, name: &str, algorithm: Algorithm) -> Option<ScramKeys> {
         self.image().security().users.get(name)?.password.scram.get(&algorithm).cloned()
-    }
-
-    /// The same on every node, and made of what a stranger does not know.
-    fn decoy_salt(&self, name: &str, algorithm: Algorithm) -> Vec<u8> {
-        let key = [self.config().raft.secret.bytes(), self.cluster_id().as_bytes()].concat();
-        let mut salt = Hash::Sha256.hmac(&key, format!("{} {name}", algorithm.mechanism()).as_bytes());
-        salt.truncate(SALT_BYTES);
-        salt
     }
 
     /// The user that the caller's certificate names, if both exist.
@@ -222,4 +214,12 @@ impl Access {
         let user = str::from_utf8(name).ok().and_then(|name| self.principal(name));
         self.refuse(&caller.as_principal(user.unwrap_or(Principal::Anonymous)), AccessError::WrongLogin)
     }
+}
+
+/// The same on every node, and made of what a stranger does not know.
+fn decoy_salt(access: &Access, name: &str, algorithm: Algorithm) -> Vec<u8> {
+    let key = [access.config().raft.secret.bytes(), access.cluster_id().as_bytes()].concat();
+    let mut salt = Hash::Sha256.hmac(&key, format!("{} {name}", algorithm.mechanism()).as_bytes());
+    salt.truncate(SALT_BYTES);
+    salt
 }
