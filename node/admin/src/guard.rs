@@ -13,9 +13,14 @@ use futures::StreamExt;
 use node_core::access::{Access, AccessError, AccessKind, Caller, PasswordSource, Principal, RequiredAccess};
 
 use super::budget::{self, Budget};
-use super::listener::Peer;
-use super::management;
+use super::listener::{LABEL, Peer};
 use super::problem::Problem;
+use super::{management, tokens};
+
+/// Makes a browser ask for a name and a password.
+const BASIC_CHALLENGE: &str = "Basic realm=\"Flotilla\"";
+/// A password prompt is useless behind a proxy that sends a token with every request.
+const BEARER_CHALLENGE: &str = "Bearer realm=\"Flotilla\"";
 
 /// The state of [`pass`].
 #[derive(Clone)]
@@ -44,14 +49,25 @@ pub async fn pass(
     next: Next,
 ) -> Response {
     let is_api = request.uri().path().starts_with("/api/");
+    let is_console = request.uri().path() == "/" || request.uri().path().starts_with("/console/");
+    let given = credentials(request.headers());
+    let challenge = if matches!(given, Some(Credentials::Token(_))) { BEARER_CHALLENGE } else { BASIC_CHALLENGE };
     let admitted = match peer.caller() {
-        Some(stranger) => Box::pin(guard.admit(stranger, credentials(request.headers()), is_api)).await,
+        Some(stranger) => Box::pin(guard.admit(stranger, given.as_ref(), is_api)).await,
         None => Err(AccessError::Unsure),
     };
     let caller = match admitted {
         Ok(caller) => caller,
-        Err(refusal) if is_api => return with_challenge(management::ApiError::from(refusal).into_response()),
-        Err(refusal) => return with_challenge(Problem::from(refusal).into_response()),
+        Err(refusal) => {
+            let response = match &given {
+                _ if is_api => management::ApiError::from(refusal).into_response(),
+                Some(Credentials::Token(token)) if refusal == AccessError::WrongLogin => {
+                    Box::pin(guard.reject_token(token, is_console)).await
+                }
+                _ => Problem::from(refusal).into_response(),
+            };
+            return with_challenge(response, challenge);
+        }
     };
 
     let action = format!("{} {}", request.method(), request.uri());
@@ -61,7 +77,7 @@ pub async fn pass(
     if guard.need.is_some_and(|need| need.act == AccessKind::Change && !need.is_security) {
         guard.access.note_change(&caller, format!("{action}: {}", response.status().as_u16()));
     }
-    with_challenge(response).map(|body| guard.until_revoked(caller, body))
+    with_challenge(response, challenge).map(|body| guard.until_revoked(caller, body))
 }
 
 /// For a route that needs neither TLS nor a login, but whose responses must take turns.
@@ -75,9 +91,9 @@ pub async fn pass_unasked(
 }
 
 impl Guard {
-    async fn admit(&self, stranger: &Caller, given: Option<Credentials>, is_api: bool) -> Result<Caller, AccessError> {
+    async fn admit(&self, stranger: &Caller, given: Option<&Credentials>, is_api: bool) -> Result<Caller, AccessError> {
         let access = &self.access;
-        let has_token = matches!(&given, Some(Credentials::Token(token)) if access.is_token(token.as_bytes()));
+        let has_token = matches!(given, Some(Credentials::Token(token)) if access.is_token(token.as_bytes()));
         let caller = stranger.as_principal(if has_token { Principal::Owner } else { Principal::Anonymous });
         access.admits_transport(&caller).map_err(|refusal| access.refuse(&caller, refusal))?;
         if has_token {
@@ -101,21 +117,43 @@ impl Guard {
     async fn identify(
         &self,
         caller: &Caller,
-        given: Option<Credentials>,
+        given: Option<&Credentials>,
         is_api: bool,
     ) -> Result<Principal, AccessError> {
         let access = &self.access;
         let needs_login =
             is_api || access.switches().requires_login() || self.need.is_some_and(|need| need.is_security);
         match given {
-            Some(Credentials::Password { name, password }) if needs_login || access.principal(&name).is_some() => {
+            Some(Credentials::Password { name, password }) if needs_login || access.principal(name).is_some() => {
                 let known = if is_api { PasswordSource::AlsoConfigured } else { PasswordSource::Users };
                 let login = access.log_in(caller, name.as_bytes(), password.as_bytes(), known).await;
                 if needs_login { login } else { Ok(login.unwrap_or(Principal::Anonymous)) }
             }
+            Some(Credentials::Token(token)) if access.is_oauth_token(token.as_bytes()) => {
+                if needs_login {
+                    return access.log_in_by_token(caller, token.as_bytes()).await;
+                }
+                if let Ok(verified) = access.check_token(token.as_bytes(), Some(LABEL.listener)).await {
+                    return Ok(verified.principal);
+                }
+                Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous))
+            }
             Some(Credentials::Token(_)) if needs_login => Err(access.refuse_token(caller).await),
             _ => Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous)),
         }
+    }
+
+    /// A person gets plain text, which is safe to display although the token's subject is part of it.
+    async fn reject_token(&self, token: &str, is_console: bool) -> Response {
+        let reason = tokens::explain_to_holder(&self.access, token).await;
+        if !is_console {
+            return Problem::new(StatusCode::UNAUTHORIZED, reason).into_response();
+        }
+        let mut text = format!("Flotilla cannot log you in: {reason}.\n");
+        if let Some(url) = &self.access.settings().logout_url {
+            text += &format!("\nTo log out, open {url}\n");
+        }
+        (StatusCode::UNAUTHORIZED, [(header::X_CONTENT_TYPE_OPTIONS, "nosniff")], text).into_response()
     }
 
     /// Ends a stream of events once the caller could not ask for it again.
@@ -131,11 +169,9 @@ impl Guard {
     }
 }
 
-/// Makes a browser ask for name and password.
-fn with_challenge(mut response: Response) -> Response {
+fn with_challenge(mut response: Response, challenge: &'static str) -> Response {
     if response.status() == StatusCode::UNAUTHORIZED {
-        let challenge = HeaderValue::from_static("Basic realm=\"Flotilla\"");
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
     }
     response
 }

@@ -36,6 +36,7 @@ mod routes;
 mod security;
 mod send;
 mod status;
+mod tokens;
 mod topics;
 mod topology;
 mod transactions;
@@ -59,6 +60,7 @@ pub use {
     problem::Problem,
     quotas::{EntityNames, QuotaEntry},
     security::{Changed, SecurityReport},
+    tokens::{TOKEN_PORTS, TokenReport},
     users::{UserChanged, UserReport},
 };
 

@@ -18,7 +18,7 @@ use utoipa_axum::routes;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
-use super::{archive, connections, manifest, migrations, quotas};
+use super::{archive, connections, manifest, migrations, quotas, tokens};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
     transactions, users,
@@ -233,6 +233,7 @@ fn migrating() -> Group {
 fn seeing_security() -> Group {
     Group::new()
         .routes(routes!(users::list))
+        .routes(routes!(tokens::check))
         .routes(routes!(acls::list))
         .routes(routes!(acls::missing))
         .routes(routes!(acls::check))

@@ -1,10 +1,10 @@
-//! The users of the cluster. No response holds a password, a hash or a key.
+//! The users of the cluster. No response holds a password, a hash or a secret key.
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use model::controller::security::{Presence, Role, SecurityChange, User, UserChange};
+use model::controller::security::{Password, Presence, Role, SecurityChange, User, UserChange};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::{Caller, passwords};
+use node_core::access::{Caller, UserIdentities, passwords};
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -13,7 +13,7 @@ use super::problem::{InBody, InPath, Problem};
 use super::security::Changed;
 
 /// A user of the cluster.
-#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
 pub struct UserReport {
     /// The name that the user authenticates with.
     pub name: String,
@@ -24,6 +24,8 @@ pub struct UserReport {
     pub tags: Vec<String>,
     /// The SASL mechanisms that work with the user's password. PLAIN also covers AMQP and HTTP.
     pub mechanisms: Vec<String>,
+    #[serde(flatten)]
+    pub identities: UserIdentities,
 }
 
 /// A user to add, or the fields to change in an existing user.
@@ -32,10 +34,23 @@ pub struct UserReport {
 pub struct UserFields {
     /// The name of a new user.
     name: Option<String>,
-    /// The password. A new user without a password can authenticate only with a client certificate.
+    /// The password. A new user without a password needs a token, an nkey or a client certificate.
     password: Option<String>,
+    /// Removes the password.
+    #[serde(default)]
+    remove_password: bool,
     /// `admin`, `operator`, `viewer`, `policymaker`, `management` or `none`.
     role: Option<String>,
+    /// The name or URL of the issuer of the user's OAuth tokens. An empty string removes the binding.
+    issuer: Option<String>,
+    /// The claim that identifies the user in a token. The default is the issuer's `claim` setting.
+    claim: Option<String>,
+    /// The value of that claim. Required with `issuer`.
+    subject: Option<String>,
+    /// The user's public NATS nkey. An empty string removes the nkey.
+    nkey: Option<String>,
+    /// The virtual host of clients that use the nkey. The default is that of the previous nkey, or `/`.
+    nkey_vhost: Option<String>,
 }
 
 /// The outcome of adding or removing a user.
@@ -63,7 +78,13 @@ fn report(name: &str, user: &User) -> UserReport {
         mechanisms.push("PLAIN".to_owned());
     }
     let role = user.roles().next().map(|role| role.name().to_owned());
-    UserReport { name: name.to_owned(), role, tags: user.tags.clone(), mechanisms }
+    UserReport {
+        name: name.to_owned(),
+        role,
+        tags: user.tags.clone(),
+        mechanisms,
+        identities: UserIdentities::of(user),
+    }
 }
 
 /// Adds a user; an administrator also gets all permissions in the default virtual host
@@ -87,7 +108,7 @@ pub async fn add(
     Ok(added)
 }
 
-/// Changes the password or the role of a user
+/// Changes the password, role, token binding or nkey of a user
 #[utoipa::path(post, path = "/v1/users/{user}", tag = "security", operation_id = "change_user", request_body = UserFields,
     params(("user" = String, Path, description = "The name of the user")),
     responses((status = 200, description = "The user is changed", body = UserChanged),
@@ -164,18 +185,20 @@ async fn make(
 impl UserFields {
     async fn change(self, rooms: &Rooms, name: &str, expected: Presence) -> Result<SecurityChange, Problem> {
         let password = match &self.password {
+            Some(_) if self.remove_password => {
+                return Err(Problem::unprocessable("set only one of password and remove_password"));
+            }
             Some(password) => Some(passwords::keys_of(password).await?),
-            None => None,
+            None => self.remove_password.then(Password::default),
         };
         let user = rooms.image().security().users.get(name).cloned().unwrap_or_default();
-        let tags = self.role.map(|role| tags_with(&user, &role)).transpose()?;
-        Ok(SecurityChange::PutUser(UserChange {
-            name: name.to_owned(),
-            expected,
-            tags,
-            password,
-            ..UserChange::default()
-        }))
+        let tags = self.role.as_deref().map(|role| tags_with(&user, role)).transpose()?;
+
+        let Self { issuer, claim, subject, nkey, nkey_vhost, .. } = self;
+        let identities = UserIdentities { issuer, claim, subject, nkey, nkey_vhost };
+        let binding = identities.binding_update(&rooms.access)?;
+        let nkey = identities.nkey_update(&user)?;
+        Ok(SecurityChange::PutUser(UserChange { name: name.to_owned(), expected, tags, password, binding, nkey }))
     }
 }
 

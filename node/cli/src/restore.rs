@@ -199,6 +199,9 @@ fn security_warnings(cluster: &NewCluster) -> Vec<&'static str> {
              removed or changed later",
         );
     }
+    if security.users.values().any(|user| user.binding.is_some()) {
+        warnings.push("some users authenticate with OAuth tokens, so the new nodes need the [oauth.NAME] settings");
+    }
     if security.switches.tls_required && security.authority.is_none() {
         warnings
             .push("the new cluster requires TLS, so its nodes need tls.certificate; use --open to disable security");

@@ -4,6 +4,7 @@
 mod add;
 mod application;
 mod client_files;
+mod identity;
 
 use std::io::Read;
 use std::process::ExitCode;
@@ -11,7 +12,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 use model::controller::security::Grant;
-use node_admin::{GrantEntry, UserChanged, UserReport};
+use node_admin::{GrantEntry, TOKEN_PORTS, UserChanged, UserReport};
 use node_core::access::passwords;
 use node_core::config::text;
 use serde::Serialize;
@@ -33,8 +34,21 @@ pub enum Verb {
   flotilla user add ann --role admin
   flotilla user add shop --app shop. --out shop
   flotilla user add billing --password-stdin
-  flotilla user add billing.example.com --no-password")]
+  flotilla user add billing.example.com --no-password
+  flotilla user add billing --issuer k8s --subject system:serviceaccount:shop:billing")]
     Add(add::NewUser),
+    /// Change how a user authenticates. Replacing or removing a token binding or an nkey closes the user's connections
+    #[command(after_help = "Examples:
+  flotilla user set billing --issuer k8s --subject system:serviceaccount:shop:billing
+  flotilla user set billing --no-password")]
+    Set(identity::IdentityChange),
+    /// Read an OAuth token from standard input, and show its user or the reason why a node rejects it
+    #[command(after_help = "Examples:\n  flotilla user check-token --port kafka < billing.token")]
+    CheckToken {
+        /// Also check that the token's issuer is allowed on this port
+        #[arg(long, value_parser = TOKEN_PORTS)]
+        port: Option<String>,
+    },
     /// Change a user's password. Existing connections stay open until you run `user disconnect`
     #[command(after_help = "Examples:\n  flotilla user passwd ann > new.password && mv new.password ann.password")]
     Passwd {
@@ -125,6 +139,13 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
     match verb {
         Verb::Ls => ls(address, format).await?,
         Verb::Add(user) => user.add(address, format).await?,
+        Verb::Set(change) => {
+            let changed = post(address, &path(&change.name), &change.body()?).await?;
+            report(format, &change.name, "changed", &changed.json()?, None)?;
+        }
+        Verb::CheckToken { port } => {
+            identity::check_token(address, format, read_secret()?.trim(), port.as_deref()).await?;
+        }
         Verb::Passwd { name, password_stdin } => {
             let password = new_password(password_stdin)?;
             let changed = post(address, &path(&name), &json!({ "password": password })).await?;
@@ -183,7 +204,8 @@ async fn ls(address: &str, format: Format) -> anyhow::Result<()> {
     let users: Vec<UserReport> = get(address, "/v1/users").await?.json()?;
     print(format, &users, |users| {
         let row = |user: &UserReport| {
-            let logins = if user.mechanisms.is_empty() { "certificate".to_owned() } else { user.mechanisms.join(", ") };
+            let methods = [user.mechanisms.clone(), user.identities.describe()].concat();
+            let logins = if methods.is_empty() { "certificate".to_owned() } else { methods.join(", ") };
             let impersonates = if user.tags.iter().any(|tag| tag == "impersonator") { ", impersonator" } else { "" };
             [user.name.clone(), format!("{}{impersonates}", user.role.as_deref().unwrap_or("none")), logins]
         };
@@ -221,9 +243,11 @@ fn note_replaced(option: &str, old: Option<&str>, new: Option<&str>) {
 }
 
 fn new_password(is_on_stdin: bool) -> anyhow::Result<String> {
-    if !is_on_stdin {
-        return Ok(passwords::generate());
-    }
+    if is_on_stdin { read_secret() } else { Ok(passwords::generate()) }
+}
+
+/// The first line of standard input.
+fn read_secret() -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     std::io::stdin().take(64 << 10).read_to_end(&mut bytes)?;
     Ok(first_line(&text::decode(&bytes).context("cannot decode standard input")?).to_owned())

@@ -183,13 +183,19 @@ impl Page {
 }
 
 fn who(request: &Request) -> Markup {
+    let access = &request.rooms.access;
     let principal = &request.caller.principal;
     html! {
         @if principal.lacks_login() {
             "Authentication is not required: anyone who can reach this port has the same access as you."
             @if !request.rooms.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
         } @else {
-            "Logged in as " b { (principal.name()) } ". Close the browser to log out."
+            "Logged in as " b { (principal.name()) } "."
+            @if access.time_left(&request.caller).is_none() {
+                " Close the browser to log out."
+            } @else if let Some(address) = &access.settings().logout_url {
+                " " a href=(address) { "Log out" }
+            }
         }
     }
 }
@@ -208,6 +214,7 @@ pub fn status(request: &Request) -> Markup {
         }
     };
     html! {
+        p.notice.bad.ended { b { "Your session has ended." } " Reload the page to log in again." }
         p.notice.bad.lost { b { "Node " (me) " is not responding." } " This page is out of date." (others) }
         @for node in image.nodes.keys().copied() {
             @if !request.rooms.is_alive(node) {

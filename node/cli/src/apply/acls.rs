@@ -46,7 +46,7 @@ fn add_planned(known: &mut Known, kind: EntryKind, fields: &EntryFields) {
     match kind {
         EntryKind::User => match known.users.iter_mut().find(|user| user.name == name) {
             Some(user) => user.role = text("role").or_else(|| user.role.take()),
-            None => known.users.push(UserReport { name, role: text("role"), tags: Vec::new(), mechanisms: Vec::new() }),
+            None => known.users.push(UserReport { name, role: text("role"), ..UserReport::default() }),
         },
         EntryKind::Topic | EntryKind::Queue | EntryKind::Stream | EntryKind::RedisStream => {
             known.topics.push(Topic { name: topic_name(&vhost, &name) });

@@ -8,10 +8,12 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 use node_admin::{AclEntry, Changed, UserChanged, UserReport};
+use node_core::access::UserIdentities;
 use serde_json::{Value, json};
 
 use super::application::{Application, Existing};
 use super::client_files::{self, Endpoints, PendingFiles};
+use super::identity::{self, IdentityOptions};
 use super::{Role, new_password, report};
 use crate::acl::{is_closed, warn_if_lenient};
 use crate::output::{Format, note, print, warn};
@@ -28,15 +30,18 @@ pub struct NewUser {
     /// Read the password from standard input
     #[arg(long)]
     password_stdin: bool,
-    /// Set no password. The user can authenticate only with a client certificate
+    /// Set no password. This is the default with --issuer or --nkey. Otherwise the user needs a client certificate
     #[arg(long, conflicts_with = "password_stdin")]
     no_password: bool,
+    #[command(flatten)]
+    identity: IdentityOptions,
     /// Give the user the permissions of an application: all Kafka and Redis names that start with this prefix, and a
     /// virtual host with the user's name for AMQP and NATS
-    #[arg(long, value_name = "PREFIX", conflicts_with = "role")]
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["role", "vhost"])]
     app: Option<String>,
     /// Write the application's client configurations to this directory, instead of printing the password
-    #[arg(long, value_name = "DIRECTORY", requires = "app", conflicts_with_all = ["no_password", "role"])]
+    #[arg(long, value_name = "DIRECTORY", requires = "app")]
+    #[arg(conflicts_with_all = ["no_password", "role", "issuer", "nkey"])]
     out: Option<PathBuf>,
     /// If the user already exists, succeed and change nothing
     #[arg(long)]
@@ -45,7 +50,8 @@ pub struct NewUser {
 
 impl NewUser {
     pub async fn add(&self, address: &str, format: Format) -> anyhow::Result<()> {
-        let password = if self.no_password { None } else { Some(new_password(self.password_stdin)?) };
+        let has_password = self.password_stdin || (!self.no_password && self.identity.is_empty());
+        let password = if has_password { Some(new_password(self.password_stdin)?) } else { None };
         if let Some(prefix) = &self.app {
             let application = Application::new(&self.name, prefix)?;
             // One node gets all requests, so that each request sees the changes before it.
@@ -72,7 +78,19 @@ impl NewUser {
     }
 
     async fn create(&self, address: &str, password: Option<&str>) -> anyhow::Result<Response> {
-        post(address, "/v1/users", &json!({ "name": self.name, "role": self.role, "password": password })).await
+        let mut user = json!(self.identities()?);
+        user["name"] = json!(self.name);
+        user["role"] = json!(self.role);
+        user["password"] = json!(password);
+        post(address, "/v1/users", &user).await
+    }
+
+    fn identities(&self) -> anyhow::Result<UserIdentities> {
+        let mut identities = self.identity.fields()?;
+        if self.app.is_some() && identities.nkey.is_some() {
+            identities.nkey_vhost = Some(self.name.clone());
+        }
+        Ok(identities)
     }
 
     fn is_among(&self, users: &[UserReport]) -> bool {
@@ -104,6 +122,9 @@ impl NewUser {
             return self.report_existing(format);
         }
         let warnings = application.check(&existing)?;
+        if !self.identity.is_empty() {
+            identity::validate(node, name, &self.identities()?).await?;
+        }
 
         let pending = match self.out.as_deref().zip(password) {
             Some((out, password)) => client_files::write(out, &Endpoints::read(node).await?, name, password)?,

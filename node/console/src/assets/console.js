@@ -109,11 +109,15 @@ document.addEventListener("htmx:before:request", (event) => {
 document.addEventListener("htmx:after:request", (event) => {
   const { response, text } = event.detail.ctx;
   const isHtml = response.headers.get("content-type")?.startsWith("text/html");
-  const isPage = isHtml && (response.status < 500 || text.includes('name="htmx-config"'));
-  if (event.target.id === "status") document.body.classList.toggle("offline", !isPage);
+  const isPage = isHtml && (response.status < 400 || text.includes('name="htmx-config"'));
+  const isDenied = response.status === 401 || response.status === 403;
+  if (event.target.id === "status") {
+    document.body.classList.toggle("logged-out", isDenied);
+    document.body.classList.toggle("offline", !isPage && !isDenied);
+  }
   if (isPage) return;
   event.preventDefault();
-  if (event.target.matches(".action")) showFailure(event.target, text);
+  if (event.target.matches(".action")) showFailure(event.target, isDenied && isHtml ? "Your session has ended." : text);
 });
 
 document.addEventListener("htmx:error", ({ target }) => {

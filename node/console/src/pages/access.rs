@@ -1,6 +1,7 @@
 //! Users and their rules, what those refuse, and why. Only shows: rules are changed with the commands that it names.
 use maud::{Markup, html};
-use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Security};
+use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Role, Security, User};
+use node_core::access::UserIdentities;
 use node_core::cluster::{Decision, MissingRight};
 
 use crate::failure::{Failure, Result};
@@ -128,11 +129,19 @@ fn decide(request: &Request, user: &str) -> Result<Decision> {
 }
 
 fn users(request: &Request, security: &Security) -> Markup {
-    let rows = security
-        .users
-        .iter()
-        .map(|(name, user)| [name.as_str(), user.roles().next().map_or("none", |role| role.name())]);
-    texts(request, "users", ["User", "Role"], "No users found. Run `flotilla user add` to create one.", rows)
+    let users: Vec<_> = security.users.iter().map(|(name, user)| (name, user.roles().next(), logins(user))).collect();
+    let rows =
+        users.iter().map(|(name, role, logins)| [name.as_str(), role.map_or("none", Role::name), logins.as_str()]);
+    let empty = "No users found. Run `flotilla user add` to create one.";
+    texts(request, "users", ["User", "Role", "Logs in by"], empty, rows)
+}
+
+fn logins(user: &User) -> String {
+    let mut methods = UserIdentities::of(user).describe();
+    if !user.password.scram.is_empty() || user.password.imported.is_some() {
+        methods.insert(0, "password".to_owned());
+    }
+    if methods.is_empty() { "certificate".to_owned() } else { methods.join(", ") }
 }
 
 fn acls(request: &Request, security: &Security) -> Markup {

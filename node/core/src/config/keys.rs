@@ -105,6 +105,8 @@ keys! {
     "admin.hosts" node.admin_hosts:
         "Host names that proxies and browsers may use to reach the HTTP listener. If empty, a listener on a loopback \
          address accepts localhost, and any other listener accepts all names.";
+    "admin.logout_url" security.logout_url:
+        "URL or absolute path that ends a single sign-on session, such as /oauth2/sign_out. The console links to it.";
     "admin.token" security.token:
         "Static token with all permissions on the HTTP listener, for automation. The value is never printed.";
     "admin.token_file" token_file: "File that contains the value of admin.token.";

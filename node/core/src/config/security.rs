@@ -30,6 +30,8 @@ pub struct Security {
     pub handshake_timeout: Duration,
     /// Counts like the node token, unless empty.
     pub token: Secret,
+    /// Where the console sends a person who logs out of single sign-on.
+    pub logout_url: Option<String>,
     /// How long the login of a Kafka client lasts; zero: for ever.
     pub login_lifetime: Duration,
 }
@@ -48,6 +50,7 @@ impl Default for Security {
             user_from: UserFrom::default(),
             handshake_timeout: Duration::from_secs(5),
             token: Secret::default(),
+            logout_url: None,
             login_lifetime: Duration::ZERO,
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::config::HIDDEN;
 use model::controller::security::{
     ANY, Acl, CLUSTER_NAME, Grant, GrantPlace, Kind, Operation, Password, Presence, Role, Security, SecurityChange,
-    USER_TYPE, User, UserChange,
+    USER_TYPE, Update, User, UserChange,
 };
 use model::controller::{Command, Image};
 use model::named::Named;
@@ -15,7 +15,7 @@ use super::entry::{Entry, Rejection};
 use super::format::EntryKind;
 use super::inventory::Inventory;
 use super::planner::Planner;
-use crate::access::{Principal, check_expressions, passwords};
+use crate::access::{Principal, UserIdentities, check_expressions, passwords};
 
 const NO_ROLE: &str = "none";
 
@@ -26,6 +26,9 @@ pub fn describe(image: &Image, inventory: &mut Inventory) {
         let tags: BTreeSet<&String> =
             user.tags.iter().filter(|tag| Some(tag.as_str()) != role.map(Role::tag)).collect();
         inventory.add(EntryKind::User, json!({ "name": name, "role": role.map_or(NO_ROLE, Role::name), "tags": tags }));
+        let mut identities = json!(UserIdentities::of(user));
+        identities["name"] = json!(name);
+        inventory.add(EntryKind::User, identities);
     }
     for grant in security.rules.grants() {
         let GrantPlace { user, vhost, exchange } = &grant.place;
@@ -84,10 +87,52 @@ pub async fn plan_user(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(
         planner.has_checked_peer_ports = true;
         Box::pin(planner.rooms.cluster.check_peer_ports()).await?;
     }
-    if expected == Presence::Present && tags.is_none() && password.is_none() {
+
+    let identities = identity_changes(planner, entry, &current)?;
+    if expected == Presence::Present && tags.is_none() && password.is_none() && identities == UserChange::default() {
         return Ok(());
     }
-    add_change(planner, SecurityChange::PutUser(UserChange { name, expected, tags, password, ..UserChange::default() }))
+    let change = UserChange { name: name.clone(), expected, tags, password, ..identities };
+    add_change(planner, SecurityChange::PutUser(change))?;
+    if is_caller && planner.draft.image().security().users.get(&name).is_some_and(|user| user.id != current.id) {
+        return Err(Rejection::new(
+            "the change would end the login of the user who applies the manifest: use `flotilla user set` first",
+        ));
+    }
+    Ok(())
+}
+
+/// A change with only the token binding and the nkey, as far as they differ from those of `current`.
+fn identity_changes(planner: &mut Planner<'_>, entry: &Entry<'_>, current: &User) -> Result<UserChange, Rejection> {
+    let given = UserIdentities {
+        issuer: entry.explicit("issuer")?,
+        claim: entry.explicit("claim")?,
+        subject: entry.explicit("subject")?,
+        nkey: entry.explicit("nkey")?,
+        nkey_vhost: entry.explicit("nkey_vhost")?,
+    };
+    let binding = given.binding_update(&planner.rooms.access).map_err(|error| Rejection::of_key("issuer", error))?;
+    let nkey = given.nkey_update(current).map_err(|error| Rejection::of_key("nkey", error))?;
+    if let Update::Set(binding) = &binding
+        && planner.rooms.access.issuer_name(binding).is_none()
+    {
+        let warning =
+            "no [oauth.NAME] section of the node has this issuer and claim, so the user's tokens are rejected";
+        planner.warnings.push(entry.message(Some("issuer".to_owned()), warning));
+    }
+    Ok(UserChange {
+        binding: if_different(binding, current.binding.as_ref()),
+        nkey: if_different(nkey, current.nkey.as_ref()),
+        ..UserChange::default()
+    })
+}
+
+fn if_different<T: PartialEq>(update: Update<T>, current: Option<&T>) -> Update<T> {
+    match &update {
+        Update::Set(wanted) if current == Some(wanted) => Update::Keep,
+        Update::Remove if current.is_none() => Update::Keep,
+        _ => update,
+    }
 }
 
 /// A user with the tags that the entry asks for. A role is stored as a tag.

@@ -89,6 +89,11 @@ impl Findings<'_> {
             self.expect(secret.is_empty() || file.is_none(), key, || format!("cannot be set together with {key}_file"));
         }
 
+        if let Some(url) = &security.logout_url {
+            let is_link = ["/", "https://", "http://"].into_iter().any(|start| url.starts_with(start));
+            self.expect(is_link, "admin.logout_url", || "must start with /, https:// or http://".to_owned());
+        }
+
         let is_unlocked = settings.node.insecure || raft.secret_accepted.bytes() == Secret::NONE.as_bytes();
         self.expect(!(security.is_secure && is_unlocked), "secure", || {
             "cannot be set together with insecure, or with cluster.secret_accepted = \"none\"".to_owned()
