@@ -35,3 +35,15 @@ fn a_failing_issuer_affects_only_tokens_with_unknown_keys() {
 fn a_pod_authenticates_with_a_projected_token() {
     passes("service_accounts");
 }
+
+#[test]
+#[ignore = "test-long: needs openssl"]
+fn commands_manifests_and_backups_keep_token_bindings_and_nkeys() {
+    passes("users");
+}
+
+#[test]
+#[ignore = "test-long: needs chromium, node, oauth2-proxy and openssl"]
+fn a_browser_signs_in_through_oauth2_proxy() {
+    passes("sso");
+}

@@ -37,9 +37,10 @@ async function addUser(page) {
 async function createTopic(page) {
   assert.equal((await page.goto(`${proxy}/console/create-topic`)).status(), 403);
   flotilla("user role ann admin");
+  flotilla("acl allow ann all --topic orders");
   await page.reload();
-  await page.fill("[name=topic]", "orders");
-  await press(page, "Continue");
+  await page.fill("[name=name]", "orders");
+  await press(page, "Review");
   await press(page, "Create");
   await page.locator(".action .notice.good").waitFor();
 }

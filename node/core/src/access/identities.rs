@@ -66,6 +66,9 @@ impl UserIdentities {
         let Some(claim) = self.claim.clone() else { return access.binding(issuer, subject).map(Update::Set) };
 
         let url = access.issuers().get(issuer).map_or(issuer, |named| named.url.as_str());
+        if !url.contains("://") && access.issuers().values().all(|known| known.url != url) {
+            return Err(invalid("the issuer must be a URL, or the NAME of an [oauth.NAME] section of the node"));
+        }
         Ok(Update::Set(TokenBinding { issuer: url.to_owned(), claim, subject: subject.to_owned() }))
     }
 
