@@ -197,7 +197,7 @@ def only_an_administrator_learns_why_a_token_is_rejected(cluster: Cluster) -> No
 def a_bad_token_counts_as_none_unless_logins_are_required(shared: Cluster) -> None:
     cluster = Cluster(shared.issuer)
     cluster.run("user add ann --role viewer --issuer corp --subject ann")
-    cluster.run("login optional")
+    cluster.run("login require --off")
     expired = cluster.issuer.token("ann", exp=1)
     assert b"Logged in as" in cluster.http("GET", "/", cluster.issuer.token("ann")).read()
     assert b"Authentication is not required" in cluster.http("GET", "/", expired).read()
