@@ -129,11 +129,11 @@ impl Guard {
                 let login = access.log_in(caller, name.as_bytes(), password.as_bytes(), known).await;
                 if needs_login { login } else { Ok(login.unwrap_or(Principal::Anonymous)) }
             }
-            Some(Credentials::Token(token)) if access.is_oauth_token(token.as_bytes()) => {
+            Some(Credentials::Token(token)) if access.tokens().is_oauth_token(token.as_bytes()) => {
                 if needs_login {
-                    return access.log_in_by_token(caller, token.as_bytes()).await;
+                    return access.tokens().log_in_by_token(caller, token.as_bytes()).await;
                 }
-                if let Ok(verified) = access.check_token(token.as_bytes(), Some(LABEL.listener)).await {
+                if let Ok(verified) = access.tokens().check_token(token.as_bytes(), Some(LABEL.listener)).await {
                     return Ok(verified.principal);
                 }
                 Ok(access.certified(caller).await.unwrap_or(Principal::Anonymous))

@@ -51,7 +51,7 @@ pub async fn check(
     if port.is_some_and(|port| !TOKEN_PORTS.contains(&port)) {
         return Err(Problem::bad_request(format!("the port must be one of {}", TOKEN_PORTS.join(", "))));
     }
-    match rooms.access.check_token(request.token.as_bytes(), port).await {
+    match rooms.access.tokens().check_token(request.token.as_bytes(), port).await {
         Ok(token) => Ok(Json(TokenReport {
             user: token.principal.name().to_owned(),
             issuer: token.issuer,
@@ -64,7 +64,7 @@ pub async fn check(
 
 /// What the holder of a token that the admin port has rejected may read.
 pub async fn explain_to_holder(access: &Access, token: &str) -> String {
-    match access.check_token(token.as_bytes(), Some(LABEL.listener)).await {
+    match access.tokens().check_token(token.as_bytes(), Some(LABEL.listener)).await {
         Err(unbound @ TokenRefusal::Unbound { .. }) => {
             format!("{unbound}; to give the user access to this port, add --role viewer, operator or admin")
         }

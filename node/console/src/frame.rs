@@ -191,7 +191,7 @@ fn who(request: &Request) -> Markup {
             @if !request.rooms.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
         } @else {
             "Logged in as " b { (principal.name()) } "."
-            @if access.time_left(&request.caller).is_none() {
+            @if access.tokens().time_left(&request.caller).is_none() {
                 " Close the browser to log out."
             } @else if let Some(address) = &access.settings().logout_url {
                 " " a href=(address) { "Log out" }

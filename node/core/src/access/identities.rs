@@ -63,10 +63,10 @@ impl UserIdentities {
             (Some(issuer), Some(subject)) if !issuer.is_empty() && !subject.is_empty() => (issuer, subject),
             _ => return Err(invalid("a token binding needs both an issuer and a subject")),
         };
-        let Some(claim) = self.claim.clone() else { return access.binding(issuer, subject).map(Update::Set) };
+        let Some(claim) = self.claim.clone() else { return access.tokens().binding(issuer, subject).map(Update::Set) };
 
-        let url = access.issuers().get(issuer).map_or(issuer, |named| named.url.as_str());
-        if !url.contains("://") && access.issuers().values().all(|known| known.url != url) {
+        let url = access.tokens().issuers().get(issuer).map_or(issuer, |named| named.url.as_str());
+        if !url.contains("://") && access.tokens().issuers().values().all(|known| known.url != url) {
             return Err(invalid("the issuer must be a URL, or the NAME of an [oauth.NAME] section of the node"));
         }
         Ok(Update::Set(TokenBinding { issuer: url.to_owned(), claim, subject: subject.to_owned() }))

@@ -114,7 +114,7 @@ fn identity_changes(planner: &mut Planner<'_>, entry: &Entry<'_>, current: &User
     let binding = given.binding_update(&planner.rooms.access).map_err(|error| Rejection::of_key("issuer", error))?;
     let nkey = given.nkey_update(current).map_err(|error| Rejection::of_key("nkey", error))?;
     if let Update::Set(binding) = &binding
-        && planner.rooms.access.issuer_name(binding).is_none()
+        && planner.rooms.access.tokens().issuer_name(binding).is_none()
     {
         let warning =
             "no [oauth.NAME] section of the node has this issuer and claim, so the user's tokens are rejected";
