@@ -95,10 +95,14 @@ fn the_nats_port_obeys_the_switches_for_logins_and_tls() {
             json!({"user": "guest", "pass": "guest"}),
             json!({"auth_token": site.token()}),
             json!({"user": "ann", "pass": password_of("ann"), "nkey": "UANN"}),
-            json!({"user": "ann", "pass": password_of("ann"), "jwt": "a.b.c"}),
+            json!({"auth_token": "ann:wrong"}),
         ] {
             threads.spawn(move || assert_eq!(refusal(login.clone()), VIOLATION, "{login}"));
         }
+        let with_jwt = refusal(json!({"user": "ann", "pass": password_of("ann"), "jwt": "a.b.c"}));
+        assert!(with_jwt.starts_with(VIOLATION) && with_jwt.ends_with("use an NKey"), "{with_jwt}");
+        let token = json!({"auth_token": format!("ann:{}", password_of("ann"))});
+        Nats::plain(node.nats()).unwrap().connect(token).unwrap();
     });
 
     site.as_owner("tls require --force");
@@ -132,7 +136,8 @@ fn a_stranger_has_one_short_line_read_and_nothing_carried_out() {
         (format!("CONNECT {{}}\r\nCONNECT {}\r\n{publish}", login_of("ann")), VIOLATION),
         // The node waits for no payload.
         ("PUB news 1000000\r\n".to_owned(), VIOLATION),
-        (format!("CONNECT {}", " ".repeat(4_096)), "Maximum Control Line Exceeded"),
+        (format!("CONNECT {}", " ".repeat(24 << 10)), "Maximum Control Line Exceeded"),
+        (format!("SUB {}", " ".repeat(4_096)), "Maximum Control Line Exceeded"),
         (format!("CONNECT {}\r\n", "[".repeat(4_000)), "JSON"),
         ("GET / HTTP/1.1\r\n\r\n".to_owned(), "Unknown Protocol Operation"),
     ] {

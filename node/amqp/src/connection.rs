@@ -33,7 +33,7 @@ use super::input::Input;
 use super::intake::Intake;
 use super::output::Output;
 use super::session::Session;
-use super::{LISTENER, Shared};
+use super::{LISTENER, Shared, login};
 
 /// From the first byte to the login, and on to open.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -274,7 +274,7 @@ impl Connection<'_> {
             return Ok(());
         }
         if frame.channel == 0 {
-            return self.own(frame);
+            return self.own(frame).await;
         }
         let number = frame.channel;
         let Some(slot) = self.channels.get_mut(&number) else { return self.open(frame) };
@@ -327,16 +327,18 @@ impl Connection<'_> {
     }
 
     /// Handles a frame on channel 0.
-    fn own(&mut self, frame: Frame) -> Result<(), End> {
+    async fn own(&mut self, frame: Frame) -> Result<(), End> {
         if frame.kind != Kind::Method {
             return Err(failure!(UnexpectedFrame, "{:?} frame is not allowed on channel 0", frame.kind).into());
         }
         let id = Method::id_of(&frame.payload).unwrap_or_default();
-        match Method::decode(frame.payload).map_err(|error| Failure::wire(&error).of(id))? {
+        let method = Method::decode(frame.payload).map_err(|error| Failure::wire(&error).of(id))?;
+        match method {
             Method::Connection(connection::Method::Close(_)) => Err(End::Closed),
             Method::Connection(connection::Method::CloseOk(_)) => Ok(()),
-            // A password does not expire: there is nothing to renew.
-            Method::Connection(connection::Method::UpdateSecret(_)) => {
+            Method::Connection(connection::Method::UpdateSecret(update)) => {
+                let renewal = login::renew(&self.session.rooms().access, &self.session.caller, &update.new_secret);
+                Box::pin(renewal).await.map_err(|failure| failure.of(id))?;
                 self.session.output.put_method(0, connection::UpdateSecretOk {});
                 Ok(())
             }

@@ -14,7 +14,7 @@ use wire::amqp::{Frame, Kind, Table, TableBuilder, Value, frame};
 
 use super::end::End;
 use super::failure::{Failure, failure};
-use super::input::Input;
+use super::input::{self, Input};
 use super::output::Output;
 use super::{Shared, login};
 
@@ -67,7 +67,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     /// From the first byte to open-ok.
     pub async fn run(mut self) -> Result<Agreed, End> {
         if let Err(error) = self.input.protocol_header().await {
-            if matches!(error, super::input::Error::Wire(_)) {
+            if matches!(error, input::Error::Wire(_)) {
                 self.output.put_raw(&frame::PROTOCOL_HEADER);
             }
             return Err(End::Dropped(error.to_string()));
@@ -105,10 +105,24 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library })
     }
 
+    /// The next frame. On a port that accepts tokens, an oversized frame is a failed login, because only
+    /// connection.start-ok can be large.
+    async fn frame(&mut self) -> Result<Frame, End> {
+        let access = &self.shared.rooms.access;
+        match self.input.frame().await {
+            Err(input::Error::Wire(wire::amqp::Error::FrameTooLarge { .. })) if access.has_issuers(self.caller) => {
+                access.refuse_oversized_login(self.caller).await;
+                Err(failure!(AccessRefused, "Login was refused: the token or the client properties are too large.")
+                    .into())
+            }
+            frame => Ok(frame?),
+        }
+    }
+
     /// The next method of class connection.
     async fn method(&mut self) -> Result<connection::Method, End> {
         loop {
-            let Frame { kind, channel, payload } = self.input.frame().await?;
+            let Frame { kind, channel, payload } = self.frame().await?;
             match (kind, channel) {
                 (Kind::Heartbeat, _) => continue,
                 (Kind::Method, 0) => {}

@@ -1,10 +1,13 @@
 //! The login of a connection: PLAIN (RFC 4616), AMQPLAIN (RabbitMQ's table) and EXTERNAL (the client's certificate).
+//! The password can be an OAuth token, which the client renews with connection.update-secret.
 
 use bytes::Bytes;
 use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal};
 use wire::amqp::method::connection::StartOk;
 use wire::amqp::{Table, Value};
 use wire::sasl::Plain;
+
+use super::failure::{Failure, failure};
 
 /// What the client may choose from. EXTERNAL is offered without a certificate too, so that its refusal can say why.
 pub fn mechanisms(access: &Access, caller: &Caller) -> &'static str {
@@ -25,6 +28,21 @@ pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Res
         Some((name, password)) => access.log_in(caller, &name, &password, PasswordSource::AlsoConfigured).await,
         None => Err(access.refuse_login(caller).await),
     }
+}
+
+/// Extends a login by token to the expiry of the new `token`. Other logins do not expire, so they accept any secret.
+///
+/// # Errors
+/// The token is invalid, belongs to another user, or cannot be verified yet.
+pub async fn renew(access: &Access, caller: &Caller, token: &[u8]) -> Result<(), Failure> {
+    if access.time_left(caller).is_none() {
+        return Ok(());
+    }
+    let login = access.log_in_by_token(caller, token).await;
+    login.and_then(|principal| access.renew(caller, &principal)).map_err(|refusal| match refusal {
+        AccessError::Unsure => failure!(ConnectionForced, "{refusal}"),
+        _ => failure!(AccessRefused, "New secret was refused: the token is invalid or belongs to another user."),
+    })
 }
 
 /// A name and a password, unchecked. As in RabbitMQ, the identity that PLAIN begins with is ignored.

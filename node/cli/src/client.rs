@@ -113,9 +113,9 @@ impl Client {
         }))
     }
 
-    /// Whether the client has a password, or TLS and so perhaps a certificate.
+    /// Whether the client has a password or a token, or TLS and so perhaps a certificate.
     pub fn may_log_in(&self) -> bool {
-        self.0.credentials.user.is_some() || self.0.credentials.tls.is_some()
+        self.0.credentials.has_login() || self.0.credentials.tls.is_some()
     }
 
     /// The number of reconnections and leader changes so far.
@@ -128,7 +128,7 @@ impl Client {
         let opening = Box::pin(async {
             let mut opened = Opened::new(address, &self.0.credentials).await?;
             let is_first = self.0.view.lock().brokers.is_empty();
-            if is_first && self.0.credentials.user.is_none() {
+            if is_first && !self.0.credentials.has_login() {
                 opened.check_welcome().await?;
             }
             Ok(opened)

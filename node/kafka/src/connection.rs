@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use wire::kafka::ApiKey;
 use wire::kafka::frame::{self, FRAME_HEAD_BYTES, LENGTH_BYTES};
+use wire::sasl::LOGIN_BYTES_MAX;
 
 use super::answer::{Answer, Error};
 use super::login::{self, Login};
@@ -48,8 +49,6 @@ const FIRST_REQUEST: Duration = Duration::from_secs(1);
 const FAILURE_READ: Duration = Duration::from_secs(1);
 /// Holds the length, the header and small bodies; larger bodies are read straight into their own memory.
 const READ_BUFFER_BYTES: usize = 8 << 10;
-/// The largest frame of a client that has yet to log in.
-const LOGIN_FRAME_BYTES_MAX: usize = 4 << 10;
 
 /// A request that was read and is not answered.
 struct Job {
@@ -250,18 +249,23 @@ async fn read_requests(
     }
 }
 
-/// The next frame of a login, without its length; `None` at the end of the stream.
+/// The next frame of a login, without its length; `None` at the end of the stream. An oversized frame is cut off one
+/// byte beyond the limit, which is enough to recognize and answer it.
 async fn read_login_frame(reader: &mut BufReader<ReadHalf<Stream>>, login: &Login) -> Result<Option<Bytes>, Error> {
     if reader.fill_buf().await?.is_empty() {
         return Ok(None);
     }
     let bytes = reader.read_u32().await? as usize;
-    if bytes > LOGIN_FRAME_BYTES_MAX {
+    if bytes > login.frame_bytes_max() {
         login.admit()?;
         return Err(Error::Refused("the request exceeds the size limit for authentication"));
     }
-    let mut frame = vec![0; bytes];
+    let mut frame = vec![0; bytes.min(LOGIN_BYTES_MAX + 1)];
     reader.read_exact(&mut frame).await?;
+    if bytes > frame.len() {
+        let mut excess = reader.take((bytes - frame.len()) as u64);
+        tokio::io::copy_buf(&mut excess, &mut tokio::io::sink()).await?;
+    }
     Ok(Some(frame.into()))
 }
 

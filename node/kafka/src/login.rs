@@ -13,8 +13,8 @@ use wire::kafka::frame::parse_request;
 use wire::kafka::messages::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
 use wire::kafka::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use wire::kafka::{ApiKey, ErrorCode, Str};
-use wire::sasl::Plain;
 use wire::sasl::scram::Greeting;
+use wire::sasl::{Bearer, LOGIN_BYTES_MAX, Plain};
 
 use super::answer::Error;
 use super::table::{self, Request};
@@ -23,20 +23,26 @@ use super::{Call, Client, Shared};
 /// The time and the requests for one login.
 pub(super) const WITHIN: Duration = Duration::from_secs(10);
 const REQUESTS_MAX: u32 = 16;
+/// An oversized token up to this size gets an authentication error. Kafka's `sasl.server.max.receive.size`.
+const OVERSIZED_BYTES_MAX: usize = 512 << 10;
+const INVALID_TOKEN: &str = "Authentication failed: the token is invalid; `flotilla user check-token` explains why";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mechanism {
     Plain,
     Scram(Algorithm),
+    OAuthBearer,
 }
 
 impl Mechanism {
-    const ALL: [Self; 3] = [Self::Scram(Algorithm::Sha256), Self::Scram(Algorithm::Sha512), Self::Plain];
+    const ALL: [Self; 4] =
+        [Self::Scram(Algorithm::Sha256), Self::Scram(Algorithm::Sha512), Self::Plain, Self::OAuthBearer];
 
     fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
             Self::Scram(algorithm) => algorithm.mechanism(),
+            Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 }
@@ -47,11 +53,14 @@ struct Exchange {
     /// After version 0 of the handshake, tokens come without a request around them.
     is_bare: bool,
     scram: Option<ScramExchange>,
+    /// The client was sent OAUTHBEARER's error, and its next message ends the login (RFC 7628, section 3.2.3).
+    is_rejected: bool,
 }
 
 /// A login that succeeded.
 struct Session {
     mechanism: Mechanism,
+    /// When `login.lifetime` is over. `Access::admits` checks the expiry of a token.
     ends: Option<Instant>,
 }
 
@@ -121,6 +130,12 @@ impl Login {
         Ok(Some(self.began + WITHIN))
     }
 
+    /// The largest frame that the client may send until it has logged in.
+    pub(super) fn frame_bytes_max(&self) -> usize {
+        let may_be_token = self.exchange.is_some() && self.access().has_issuers(&self.caller);
+        if may_be_token { OVERSIZED_BYTES_MAX } else { LOGIN_BYTES_MAX }
+    }
+
     /// Logs why the caller may not be served, if it may not.
     pub(super) fn admit(&self) -> Result<(), Error> {
         Ok(self.access().admits(&self.caller).map_err(|refusal| self.access().refuse(&self.caller, refusal))?)
@@ -128,8 +143,9 @@ impl Login {
 
     /// Answers a frame that belongs to a login, and lets any other pass if the caller may be served.
     pub(super) async fn take(&mut self, frame: Bytes) -> Result<Request, Error> {
+        let is_oversized = self.exchange.is_some() && frame.len() > LOGIN_BYTES_MAX;
         if self.exchange.as_ref().is_some_and(|exchange| exchange.is_bare) {
-            let token = self.step(&frame).await?;
+            let token = self.step((!is_oversized).then_some(&frame[..])).await?;
             let length = u32::try_from(token.len()).unwrap_or(u32::MAX).to_be_bytes();
             return Ok(Request::Answered(ApiKey::SaslAuthenticate, [&length, &token[..]].concat().into()));
         }
@@ -149,6 +165,7 @@ impl Login {
                 Ok(Request::Answered(api, self.handshake(&call, body)?))
             }
             Request::Served(api @ ApiKey::SaslAuthenticate, call, body) => {
+                let body = (!is_oversized).then_some(body);
                 Ok(Request::Answered(api, Box::pin(self.authenticate(&call, body)).await?))
             }
             other => Ok(other),
@@ -192,7 +209,9 @@ impl Login {
 
     fn handshake(&mut self, call: &Call, body: Bytes) -> Result<Bytes, Error> {
         let request: SaslHandshakeRequest = messages::decode_request(call.version, body)?;
-        let chosen = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == request.mechanism.as_str());
+        let mut offered = Mechanism::ALL.to_vec();
+        offered.retain(|mechanism| *mechanism != Mechanism::OAuthBearer || self.access().has_issuers(&self.caller));
+        let chosen = offered.iter().copied().find(|mechanism| mechanism.name() == request.mechanism.as_str());
         let is_another = self.session.as_ref().is_some_and(|session| Some(session.mechanism) != chosen);
 
         let code = match chosen {
@@ -203,7 +222,8 @@ impl Login {
             // The connection stays, since franz-go tries its next mechanism on it.
             None => ErrorCode::UnsupportedSaslMechanism,
             Some(mechanism) => {
-                self.exchange = Some(Exchange { mechanism, is_bare: call.version == 0, scram: None });
+                self.exchange =
+                    Some(Exchange { mechanism, is_bare: call.version == 0, scram: None, is_rejected: false });
                 if self.access().admits(&self.caller).is_ok() {
                     self.began = Instant::now();
                     self.requests = 0;
@@ -211,13 +231,16 @@ impl Login {
                 ErrorCode::None
             }
         };
-        let mechanisms = Mechanism::ALL.map(|mechanism| Str::from_static(mechanism.name())).into();
+        let mechanisms = offered.iter().map(|mechanism| Str::from_static(mechanism.name())).collect();
         let response = SaslHandshakeResponse { error_code: code.code(), mechanisms, ..Default::default() };
         Ok(messages::encode_response(call.correlation_id, call.version, &response)?)
     }
 
-    async fn authenticate(&mut self, call: &Call, body: Bytes) -> Result<Bytes, Error> {
-        let request: SaslAuthenticateRequest = messages::decode_request(call.version, body)?;
+    /// `body` is `None` for an oversized request.
+    async fn authenticate(&mut self, call: &Call, body: Option<Bytes>) -> Result<Bytes, Error> {
+        let request: Option<SaslAuthenticateRequest> =
+            body.map(|body| messages::decode_request(call.version, body)).transpose()?;
+        let is_bearer = self.exchange.as_ref().is_some_and(|exchange| exchange.mechanism == Mechanism::OAuthBearer);
         let mut response = SaslAuthenticateResponse { error_message: None, ..Default::default() };
         let mut fail = |code: ErrorCode, message: String| {
             response.error_code = code.code();
@@ -225,8 +248,12 @@ impl Login {
             Some("authentication failed")
         };
 
-        match self.step(&request.auth_bytes).await {
+        let token = request.map(|request| request.auth_bytes);
+        match self.step(token.as_deref()).await {
             Ok(token) => response.auth_bytes = token,
+            Err(Error::Access(AccessError::WrongLogin)) if is_bearer => {
+                self.failure = fail(ErrorCode::SaslAuthenticationFailed, INVALID_TOKEN.to_owned());
+            }
             Err(Error::Access(wrong @ AccessError::WrongLogin)) => {
                 self.failure = fail(ErrorCode::SaslAuthenticationFailed, format!("Authentication failed: {wrong}"));
             }
@@ -234,18 +261,36 @@ impl Login {
             Err(other) => return Err(other),
         }
         if self.exchange.is_none() && self.failure.is_none() && call.version >= 1 {
-            let lifetime_ms = self.access().settings().login_lifetime.as_millis();
+            let lifetime_ms = self.session_lifetime().map_or(0, |lifetime| lifetime.as_millis().max(1));
             response.session_lifetime_ms = i64::try_from(lifetime_ms).unwrap_or(i64::MAX);
         }
         Ok(messages::encode_response(call.correlation_id, call.version, &response)?)
     }
 
-    /// Takes the client's next token, and returns the server's.
-    async fn step(&mut self, token: &[u8]) -> Result<Bytes, Error> {
+    /// How soon a client that has just logged in must reauthenticate.
+    fn session_lifetime(&self) -> Option<Duration> {
+        let configured = Some(self.access().settings().login_lifetime).filter(|lifetime| !lifetime.is_zero());
+        configured.into_iter().chain(self.access().time_left(&self.caller)).min()
+    }
+
+    /// Takes the client's next token, which is `None` if it is oversized, and returns the server's.
+    async fn step(&mut self, token: Option<&[u8]>) -> Result<Bytes, Error> {
         let mut exchange =
             self.exchange.take().ok_or(Error::Refused("SaslAuthenticate must follow a SaslHandshake"))?;
         let access = self.access().clone();
+        let Some(token) = token else { return Err(access.refuse_oversized_login(&self.caller).await.into()) };
         let (principal, last) = match (exchange.mechanism, exchange.scram.take()) {
+            (Mechanism::OAuthBearer, _) if exchange.is_rejected => return Err(AccessError::WrongLogin.into()),
+            (Mechanism::OAuthBearer, _) => {
+                let bearer = Bearer::read(token).map_or("", |bearer| bearer.token);
+                match Box::pin(access.log_in_by_token(&self.caller, bearer.as_bytes())).await {
+                    Err(AccessError::WrongLogin) => {
+                        self.exchange = Some(Exchange { is_rejected: true, ..exchange });
+                        return Ok(Bytes::from_static(Bearer::REJECTION));
+                    }
+                    outcome => (outcome?, String::new()),
+                }
+            }
             (Mechanism::Plain, _) => match Plain::read(token) {
                 Ok(Plain { identity, name, password }) if identity.is_empty() || identity == name => {
                     (access.log_in(&self.caller, name, password, PasswordSource::Users).await?, String::new())
@@ -272,7 +317,12 @@ impl Login {
     }
 
     fn begin_session(&mut self, mechanism: Mechanism, principal: Principal) -> Result<(), Error> {
-        let caller = Arc::new(self.caller.as_principal(principal));
+        let caller = if self.access().time_left(&self.caller).is_some() {
+            self.access().renew(&self.caller, &principal)?;
+            self.caller.clone()
+        } else {
+            Arc::new(self.caller.as_principal(principal))
+        };
         self.registered.note_login(&caller, "")?;
         let lifetime = self.access().settings().login_lifetime;
         let ends = Instant::now().checked_add(lifetime).filter(|_| !lifetime.is_zero());

@@ -28,6 +28,7 @@ const MOVE_WITHIN_MS: u64 = 5_000;
 const RETURN_WITHIN: Duration = Duration::from_secs(3);
 /// A client that makes no progress with its messages for so long is closed as a slow consumer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const EXPIRED: &str = "User Authentication Expired";
 
 /// Serves one connection until either side ends it. Without `has_place` it is refused.
 pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc<Shared>, stop: Stop, has_place: bool) {
@@ -68,6 +69,7 @@ async fn converse(
         let mut has_left = false;
         let ended = tokio::select! {
             biased;
+            () = token_expired(&client) => Err(EXPIRED.to_owned()),
             why = shut_out(&client) => Err(why.to_owned()),
             () = client.output.cut_off() => Ok(()),
             // No error line tells why: clients give up for good at one that they do not know.
@@ -124,6 +126,16 @@ async fn run_jobs(mut begun: mpsc::UnboundedReceiver<BoxFuture<'_, ()>>) {
     }
 }
 
+/// Waits until the client's token expires. NATS has no renewal, so the client must reconnect with a new token.
+async fn token_expired(client: &Client) {
+    let access = client.session.access();
+    let caller = &client.session.caller;
+    if access.time_left(caller).is_none() {
+        return std::future::pending().await;
+    }
+    access.revoked(|| if access.admits(caller) == Err(AccessError::Expired) { Err(()) } else { Ok(()) }).await;
+}
+
 /// Waits until a change of security refuses the client, and returns the error for it. A switch may be undone, and a
 /// client may have what it takes at its next attempt, so only a revocation gets the error that ends nats.py for good.
 async fn shut_out(client: &Client) -> &'static str {
@@ -138,6 +150,7 @@ async fn shut_out(client: &Client) -> &'static str {
             Ok(()) if access.authorize(caller, Read, Resource::vhost(&client.session.vhost)).is_ok() => {}
             Ok(()) if was_closed => return REVOKED,
             Err(AccessError::UserRemoved) => return REVOKED,
+            Err(AccessError::Expired) => return EXPIRED,
             Ok(()) | Err(_) => return TRY_AGAIN,
         }
         was_closed = is_closed;

@@ -2,17 +2,22 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::NodeId;
 use node_core::cluster::{Cluster, ListenerKind, is_withdrawn};
 use node_core::subjects::{NATS_VERSION, server_name};
 use serde_json::json;
 use tokio::time::sleep;
 use wire::nats::info_line;
+use wire::sasl::Hash;
 
 use super::Shared;
 
 /// How often the node looks whether its clients have news to get.
 const CHECK: Duration = Duration::from_millis(500);
+/// The same length as in nats-server.
+const NONCE_BYTES: usize = 11;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Situation {
@@ -42,7 +47,7 @@ pub async fn follow(shared: &Shared) {
     }
 }
 
-fn has_logins(shared: &Shared) -> bool {
+pub fn has_logins(shared: &Shared) -> bool {
     shared.rooms.cluster.access().switches().requires_login() || !shared.image().security().users.is_empty()
 }
 
@@ -56,6 +61,14 @@ pub struct Greeting {
 }
 
 impl Greeting {
+    /// The text that a client signs with its NKey. The node token is a random secret of this process, which never
+    /// repeats a connection id. The nonce is therefore unpredictable and unique, and constant for a connection.
+    pub fn nonce(&self, shared: &Shared) -> String {
+        let key = shared.rooms.cluster.access().node_token().bytes();
+        let digest = Hash::Sha256.hmac(key, format!("NATS nonce {}", self.id).as_bytes());
+        URL_SAFE_NO_PAD.encode(&digest[..NONCE_BYTES])
+    }
+
     /// Only a client that may be served learns of the other nodes.
     pub fn line(&self, shared: &Shared, is_admitted: bool) -> String {
         let cluster = &shared.rooms.cluster;
@@ -73,6 +86,7 @@ impl Greeting {
             "host": self.via.ip().to_canonical().to_string(), "port": self.via.port(),
             "client_id": self.id, "client_ip": self.from.ip().to_canonical().to_string(),
             "headers": true, "jetstream": true, "max_payload": shared.config.payload_bytes_max,
+            "nonce": self.nonce(shared),
         });
         // Some clients look only whether a field is there, and send their password only if it is.
         let flags = [

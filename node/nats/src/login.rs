@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
-use node_core::access::{AccessError, Caller, PasswordSource};
+use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal};
 use node_core::cluster::RegisteredConnection;
 use node_core::seams::Stream;
 use node_core::subjects::SubjectSession;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use wire::nats::{self, LINE_BYTES_MAX, Next, Operation, error_line};
 
-use super::info::Greeting;
+use super::info::{Greeting, has_logins};
 use super::{LISTENER, Shared, json};
 
 /// How long a client has to log in, if it must. A wrong password alone takes half a second.
@@ -40,12 +40,14 @@ pub struct Options {
     pub pass: String,
     auth_token: String,
     nkey: String,
+    /// The signature of the nonce in INFO, made with `nkey`.
+    sig: String,
     jwt: String,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        let [user, pass, auth_token, nkey, jwt] = Default::default();
+        let [user, pass, auth_token, nkey, sig, jwt] = Default::default();
         Self {
             verbose: true,
             pedantic: false,
@@ -58,9 +60,20 @@ impl Default for Options {
             pass,
             auth_token,
             nkey,
+            sig,
             jwt,
         }
     }
+}
+
+/// Why the client's first line cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum BadLine {
+    #[error(transparent)]
+    Wire(nats::Error),
+    /// The parser's own words would quote a value, which may be a password.
+    #[error("Invalid JSON in CONNECT")]
+    Json,
 }
 
 pub struct LoggedIn {
@@ -96,8 +109,12 @@ pub async fn log_in(
 
     let admitted = match options {
         Ok(_) if !has_place => Err("Maximum Connections Exceeded".to_owned()),
-        Ok(options) => admit(shared, registered, caller, &options).await.map(|session| (session, options)),
-        Err(why) => Err(why),
+        Ok(options) => admit(shared, registered, caller, greeting, &options).await.map(|session| (session, options)),
+        Err(BadLine::Wire(nats::Error::LongLine)) if access.has_issuers(&caller) => {
+            access.refuse_oversized_login(&caller).await;
+            Err(VIOLATION.to_owned())
+        }
+        Err(bad_line) => Err(bad_line.to_string()),
     };
     match admitted {
         Ok((session, options)) => Ok(LoggedIn { stream, session, options, greeting, told }),
@@ -115,9 +132,9 @@ pub async fn log_in(
 }
 
 /// The options of the first line, which stays in the stream. A client that begins without CONNECT has the default ones.
-async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, String>> {
+async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, BadLine>> {
     let mut bytes = Vec::new();
-    while !bytes.contains(&b'\n') && bytes.len() < LINE_BYTES_MAX {
+    while !bytes.contains(&b'\n') && nats::next(&bytes, 0).is_ok() {
         if (&mut *stream).take(LINE_BYTES_MAX as u64).read_buf(&mut bytes).await? == 0 {
             return Err(std::io::ErrorKind::UnexpectedEof.into());
         }
@@ -125,12 +142,9 @@ async fn first_line(stream: &mut Stream) -> std::io::Result<Result<Options, Stri
     stream.put_back(&bytes);
 
     Ok(match nats::next(&bytes, usize::MAX / 2) {
-        // The parser's own words would quote a value, which may be a password.
-        Ok(Next::Whole(Operation::Connect(options), _)) => {
-            json::parse(options.as_bytes()).map_err(|_| "Invalid JSON in CONNECT".to_owned())
-        }
+        Ok(Next::Whole(Operation::Connect(options), _)) => json::parse(options.as_bytes()).map_err(|_| BadLine::Json),
         Ok(_) => Ok(Options::default()),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(BadLine::Wire(error)),
     })
 }
 
@@ -138,6 +152,7 @@ async fn admit(
     shared: &Shared,
     registered: &RegisteredConnection,
     caller: Caller,
+    greeting: Greeting,
     options: &Options,
 ) -> Result<SubjectSession, String> {
     let access = shared.rooms.cluster.access();
@@ -145,23 +160,14 @@ async fn admit(
         access.refuse(&caller, refusal);
         return Err("Secure Connection - TLS Required".to_owned());
     }
-    // nats-server without logins ignores a token. The client gains nothing that it would not have without one.
-    let has_token = !options.auth_token.is_empty() && !shared.image().security().users.is_empty();
-    if has_token || !options.nkey.is_empty() || !options.jwt.is_empty() {
+    if !options.jwt.is_empty() {
         access.refuse_login(&caller).await;
-        return Err(VIOLATION.to_owned());
+        return Err(format!("{VIOLATION} - credential files (JWTs) are not supported: use an NKey"));
     }
 
-    let named = options.user.rsplit_once(':').filter(|_| access.principal(&options.user).is_none());
-    let (vhost, user) = named.unwrap_or((DEFAULT_VHOST, &options.user));
-    // nats-server without logins ignores a name and a password, so many addresses hold some.
-    let principal = if user.is_empty() || access.ignores_name(user).await {
-        Ok(access.certified(&caller).await.unwrap_or_else(|| caller.principal.clone()))
-    } else {
-        access.log_in(&caller, user.as_bytes(), options.pass.as_bytes(), PasswordSource::Users).await
-    };
-    let caller = match principal {
-        Ok(principal) => caller.as_principal(principal),
+    let identified = Box::pin(identify(shared, &caller, greeting, options)).await;
+    let (caller, vhost) = match identified {
+        Ok((principal, vhost)) => (caller.as_principal(principal), vhost),
         Err(AccessError::Unsure) => return Err(TRY_AGAIN.to_owned()),
         Err(_) => return Err(VIOLATION.to_owned()),
     };
@@ -172,12 +178,57 @@ async fn admit(
 
     shared.rooms.cluster.require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
     let subjects = &shared.rooms.subjects;
-    let session = subjects.session(caller, vhost).map_err(|_| VIOLATION)?;
-    if !subjects.queues().has_vhost(vhost) {
+    let session = subjects.session(caller, &vhost).map_err(|_| VIOLATION)?;
+    if !subjects.queues().has_vhost(&vhost) {
         return Err(format!("Virtual host {vhost} does not exist"));
     }
 
     registered.set_name(options.name.as_str().unwrap_or_default());
-    registered.note_login(&session.caller, vhost).map_err(|_| "maximum account active connections exceeded")?;
+    registered.note_login(&session.caller, &vhost).map_err(|_| "maximum account active connections exceeded")?;
     Ok(session)
+}
+
+/// Returns the client's principal and virtual host. An NKey takes precedence over a token, and a token over a password.
+async fn identify(
+    shared: &Shared,
+    caller: &Caller,
+    greeting: Greeting,
+    options: &Options,
+) -> Result<(Principal, String), AccessError> {
+    let access = shared.rooms.cluster.access();
+    if !options.nkey.is_empty() {
+        return access.log_in_by_nkey(caller, &options.nkey, &greeting.nonce(shared), &options.sig).await;
+    }
+
+    let named = options.user.rsplit_once(':').filter(|_| access.principal(&options.user).is_none());
+    let (vhost, user) = named.unwrap_or((DEFAULT_VHOST, &options.user));
+    // nats-server without logins ignores a token. The client gains nothing that it would not have without one.
+    let principal = if options.auth_token.is_empty() || !has_logins(shared) {
+        check_password(access, caller, user, options.pass.as_bytes()).await?
+    } else if let Some((name, password)) = options.auth_token.split_once(':') {
+        access.log_in(caller, name.as_bytes(), password.as_bytes(), PasswordSource::Users).await?
+    } else {
+        access.log_in_by_token(caller, options.auth_token.as_bytes()).await?
+    };
+    Ok((principal, vhost.to_owned()))
+}
+
+/// nats-server without logins ignores a name and a password, so many addresses hold some. While logins are optional, an
+/// unknown name therefore counts as no login, unless the password is a valid OAuth token.
+async fn check_password(
+    access: &Access,
+    caller: &Caller,
+    user: &str,
+    password: &[u8],
+) -> Result<Principal, AccessError> {
+    if !user.is_empty() && !access.ignores_name(user).await {
+        return access.log_in(caller, user.as_bytes(), password, PasswordSource::Users).await;
+    }
+    if access.is_oauth_token(password) {
+        let login = access.log_in_by_token(caller, password).await;
+        if login != Err(AccessError::WrongLogin) || access.switches().requires_login() {
+            return login;
+        }
+    }
+    Ok(access.certified(caller).await.unwrap_or_else(|| caller.principal.clone()))
 }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep_until};
 use wire::resp::{Protocol, Reply};
 
 use super::Shared;
-use super::failure::{End, Failure, Result};
+use super::failure::{End, Failure, Result, WRONG_LOGIN};
 use super::output::{Output, STEP_WITHIN, Subscriber};
 
 /// A client that has closed its side may still read, but not if its command has taken this long.
@@ -107,6 +107,12 @@ impl Client {
     }
 
     pub fn log_in(&self, principal: Principal) -> Result<()> {
+        // Subscriptions keep the caller that made them, so a renewal must extend that caller's login.
+        let current = self.caller();
+        if current.principal == principal && self.access().time_left(&current).is_some() {
+            return self.access().renew(&current, &principal).map_err(|_| Failure::Refused(WRONG_LOGIN.to_owned()));
+        }
+
         let caller = Arc::new(self.at_first.as_principal(principal));
         *self.login.lock() = Login { visit: Some(self.visit(&caller)?), caller };
         Ok(())

@@ -9,6 +9,7 @@ pub type Result<T> = std::result::Result<T, Failure>;
 
 /// Redis' words at any limit of connections.
 pub const NO_PLACE: &str = "max number of clients reached";
+pub const WRONG_LOGIN: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {

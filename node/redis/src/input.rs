@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use model::limits::TOKEN_BYTES_MAX;
 use node_core::access::Rate;
 use node_core::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 use tokio::io::AsyncReadExt;
@@ -23,7 +24,7 @@ use super::socket::SharedSocket;
 pub const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// One argument may be as long as the body of an AMQP message.
 const LIMITS: Limits = Limits { words: 1 << 16, word_bytes: 16 << 20, bytes: 17 << 20 };
-const LIMITS_OF_STRANGER: Limits = Limits { words: 10, word_bytes: 16 << 10, bytes: 64 << 10 };
+const LIMITS_OF_STRANGER: Limits = Limits { words: 10, word_bytes: TOKEN_BYTES_MAX, bytes: 64 << 10 };
 /// The most bytes of one read.
 const READ_BYTES: usize = 16 << 10;
 /// A request up to this size takes its budget when it is whole, and a longer one step by step.

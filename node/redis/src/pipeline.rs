@@ -21,7 +21,7 @@ use wire::resp::{Command, Keys, Kind, Reply, Verb};
 use super::LISTENER;
 use super::client::Client;
 use super::commands::{self, append, deletion, strings};
-use super::failure::{End, Failure, NO_PLACE, Result};
+use super::failure::{End, Failure, NO_PLACE, Result, WRONG_LOGIN};
 use super::input::{Ended, Hold, Next, Received};
 use super::output::bytes_of;
 use super::quota;
@@ -185,6 +185,14 @@ impl<'a> Pipeline<'a> {
         self.leave_running(0).await?;
         match ended {
             Ended::Connection(end) => Err(end),
+            // Before a login, only a token has a reason to be this long.
+            Ended::Protocol(wire::resp::Error::LongWord(_))
+                if self.client.is_stranger() && self.client.access().has_issuers(&self.client.caller()) =>
+            {
+                let refusal = self.client.access().refuse_oversized_login(&self.client.caller()).await;
+                self.client.put(Reply::Error(WRONG_LOGIN.to_owned())).await;
+                Err(End::Failed(refusal.to_string()))
+            }
             Ended::Protocol(error) => {
                 self.client.put(Reply::Error(format!("ERR Protocol error: {error}"))).await;
                 Err(End::Failed(error.to_string()))

@@ -1,17 +1,19 @@
 //! Opens a connection to a broker: TLS, the versions that it offers, and the login.
-//! Invariant: a password leaves this process only under TLS, unless the user has chosen PLAIN.
+//! Invariant: a password leaves this process only under TLS, unless the user has chosen PLAIN. An OAuth token is
+//! sent with or without TLS, as it is to the admin port.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 
 use bytes::Bytes;
-use node_core::config::Secret;
+use node_core::config::{Secret, text};
 use node_core::seams::{Net, Stream, TcpNet, tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::kafka::messages::{self, ApiVersionsRequest, MetadataRequest, RequestBody};
 use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use wire::kafka::{ErrorCode, Str};
-use wire::sasl::{Hash, Plain, scram};
+use wire::sasl::{Bearer, Hash, Plain, scram};
 
 use super::Error;
 
@@ -33,6 +35,8 @@ pub struct Credentials {
     pub user: Option<(String, Secret)>,
     /// By default PLAIN under TLS and SCRAM-SHA-256 without it.
     pub mechanism: Option<Mechanism>,
+    /// A file with an OAuth token, which takes the place of the password.
+    pub token_file: Option<PathBuf>,
 }
 
 /// A SASL mechanism.
@@ -56,6 +60,24 @@ impl Mechanism {
 }
 
 impl Credentials {
+    /// The name, which may be empty, and the password or token. Each call reads the token's file again, because the
+    /// file is replaced before the token expires.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn login(&self) -> io::Result<Option<(String, Secret)>> {
+        let Some(file) = &self.token_file else { return Ok(self.user.clone()) };
+        let unreadable = |why: String| io::Error::other(format!("cannot read {}: {why}", file.display()));
+        let bytes = std::fs::read(file).map_err(|error| unreadable(error.to_string()))?;
+        let token = text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        let name = self.user.as_ref().map(|(name, _)| name.clone()).unwrap_or_default();
+        Ok(Some((name, Secret::new(token.trim()))))
+    }
+
+    pub(super) fn has_login(&self) -> bool {
+        self.user.is_some() || self.token_file.is_some()
+    }
+
     /// Connects to any port of a node.
     ///
     /// # Errors
@@ -91,10 +113,15 @@ impl Opened {
         opened.versions =
             offered.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
 
-        let Some((name, password)) = &credentials.user else { return Ok(opened) };
+        let Some((name, password)) = &credentials.login().map_err(failed)? else { return Ok(opened) };
+        if credentials.token_file.is_some() {
+            opened.bearer(password).await?;
+            return Ok(opened);
+        }
+
         let usual = if credentials.tls.is_some() { Mechanism::Plain } else { Mechanism::ScramSha256 };
         let mechanism = credentials.mechanism.unwrap_or(usual);
-        opened.handshake(mechanism).await?;
+        opened.handshake(mechanism.name()).await?;
         match mechanism {
             Mechanism::Plain => opened.plain(name, password).await?,
             Mechanism::ScramSha256 => opened.scram(Hash::Sha256, name, password).await?,
@@ -122,6 +149,16 @@ impl Opened {
         self.authenticate(plain.write().into()).await.map(drop)
     }
 
+    async fn bearer(&mut self, token: &Secret) -> Result<(), Error> {
+        self.handshake("OAUTHBEARER").await?;
+        let message = Bearer { token: token.text() }.write();
+        let rejection = self.authenticate(message.into()).await?;
+        if !rejection.is_empty() {
+            self.authenticate(Bytes::from_static(Bearer::ACKNOWLEDGEMENT)).await?;
+        }
+        Ok(())
+    }
+
     async fn scram(&mut self, hash: Hash, name: &str, password: &Secret) -> Result<(), Error> {
         let impostor = |why: String| Error::Code { code: ErrorCode::SaslAuthenticationFailed, message: Some(why) };
         let client = scram::Client::new(name, &format!("{:032x}", rand::random::<u128>()));
@@ -135,14 +172,14 @@ impl Opened {
         Ok(())
     }
 
-    async fn handshake(&mut self, mechanism: Mechanism) -> Result<(), Error> {
+    async fn handshake(&mut self, mechanism: &'static str) -> Result<(), Error> {
         if !self.versions.contains_key(&(SaslHandshakeRequest::API as i16)) {
             return Err(Error::Unsupported("logins"));
         }
-        let request = SaslHandshakeRequest { mechanism: Str::from_static(mechanism.name()), ..Default::default() };
+        let request = SaslHandshakeRequest { mechanism: Str::from_static(mechanism), ..Default::default() };
         let answer = self.call(1, &request).await?;
         let offered = Vec::from_iter(answer.mechanisms.iter().map(Str::as_str)).join(", ");
-        let hint = format!("cannot log in with {}, and the broker offers {offered}", mechanism.name());
+        let hint = format!("cannot log in with {mechanism}, and the broker offers {offered}");
         Error::check_with(answer.error_code, (!offered.is_empty()).then_some(hint.as_str()))
     }
 

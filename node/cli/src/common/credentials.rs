@@ -117,7 +117,9 @@ impl Login {
         let tls = if wants_tls { Some(self.tls()?) } else { None };
         let user = self.user.as_ref().map(|name| anyhow::Ok((name.clone(), self.password()?))).transpose()?;
         let ca_file = if wants_tls { self.ca_file() } else { None };
-        let credentials = Credentials { tls, user, mechanism: None };
+        let is_oauth = user.is_none() && token.as_ref().is_some_and(Token::is_oauth);
+        let token_file = self.token_file.clone().filter(|_| is_oauth);
+        let credentials = Credentials { tls, user, mechanism: None, token_file };
         let _first = IN_USE.set(InUse { credentials, ca_file, token, command });
         Ok(())
     }
@@ -230,7 +232,8 @@ pub fn authorization(address: &str) -> Option<String> {
     if let Some(data) = OWN_NODES.lock().get(address) {
         return Token::read(&data.join(TOKEN_FILE)).ok().as_ref().map(bearer);
     }
-    match (token, &credentials.user) {
+    let renewed = credentials.token_file.as_deref().and_then(|file| Token::read(file).ok());
+    match (renewed.as_ref().or(token.as_ref()), &credentials.user) {
         (Some(token), _) if token.address.is_none() || token.is_of(address) => Some(bearer(token)),
         (_, Some((name, password))) => {
             Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.text()))))
@@ -261,6 +264,11 @@ impl Token {
         let of_dev = fs::read_dir("flotilla-dev").into_iter().flatten().flatten().map(|node| node.path());
         let folders = ["/var/lib/flotilla", "flotilla-data"].map(PathBuf::from).into_iter().chain(of_dev);
         folders.filter_map(|folder| Self::read(&folder.join(TOKEN_FILE)).ok())
+    }
+
+    /// A JWT has three parts, and begins with a JSON object in base64. Other tokens are valid only at the admin port.
+    fn is_oauth(&self) -> bool {
+        self.address.is_none() && self.secret.starts_with("ey") && self.secret.split('.').count() == 3
     }
 
     fn is_of(&self, address: &str) -> bool {

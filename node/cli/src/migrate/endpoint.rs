@@ -90,7 +90,8 @@ impl Endpoint {
 
         let wants_tls = scheme != protocol.scheme() || options.source_ca.is_some() || options.source_cert.is_some();
         let tls = if wants_tls { Some(options.tls()?) } else { None };
-        let credentials = Credentials { tls, user: options.user()?, mechanism: options.source_mechanism };
+        let credentials =
+            Credentials { tls, user: options.user()?, mechanism: options.source_mechanism, token_file: None };
         let path = percent_decode_str(path).decode_utf8_lossy().into_owned();
         Ok(Self { protocol, url, addresses, path, credentials })
     }

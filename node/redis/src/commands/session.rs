@@ -5,7 +5,7 @@ use wire::resp::{Protocol, Reply, Unknown, shown};
 
 use crate::REDIS_VERSION;
 use crate::client::Client;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, WRONG_LOGIN};
 use crate::words::Words;
 
 /// The user of a password that comes without a name.
@@ -66,9 +66,7 @@ async fn log_in(client: &Client, user: &[u8], password: &[u8]) -> Result<()> {
     match client.access().log_in(&client.caller(), user, password, PasswordSource::Users).await {
         Ok(principal) => client.log_in(principal)?,
         Err(unsure @ AccessError::Unsure) => return Err(Failure::Unavailable(unsure.to_string())),
-        Err(_) => {
-            return Err(Failure::Refused("WRONGPASS invalid username-password pair or user is disabled.".to_owned()));
-        }
+        Err(_) => return Err(Failure::Refused(WRONG_LOGIN.to_owned())),
     }
     Ok(())
 }

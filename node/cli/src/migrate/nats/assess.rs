@@ -102,7 +102,7 @@ fn check_server(report: &mut Report, server: &Value, flotilla: &Value) {
         report.changes("server", "domain", "Flotilla has no JetStream domains.", "Remove the domain from the clients.");
     }
     if server["auth_required"] == true {
-        let remedy = "Create users with passwords or certificates, and repeat the dry run for each account.";
+        let remedy = "Create users with passwords, NKeys or certificates, and repeat the dry run for each account.";
         report.unknown("server", "users", "A client cannot read users, permissions or other accounts.", remedy);
     }
     let reason = "Nothing is copied back to NATS after a cutover.";

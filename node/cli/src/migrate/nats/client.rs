@@ -116,7 +116,7 @@ impl Connection {
         }
 
         let mut options = json!({"verbose": false, "headers": true, "no_responders": true, "name": "flotilla-migrate"});
-        match &credentials.user {
+        match &credentials.login()? {
             Some((name, token)) if name.is_empty() => options["auth_token"] = token.text().into(),
             Some((name, password)) => {
                 options["user"] = name.as_str().into();

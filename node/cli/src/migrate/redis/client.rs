@@ -155,7 +155,7 @@ impl Client {
     }
 
     async fn log_in(&mut self, mut stream: Stream) -> Result<Stream> {
-        if let Some((user, password)) = &self.credentials.user {
+        if let Some((user, password)) = &self.credentials.login()? {
             let auth = Command::new("AUTH").arg(if user.is_empty() { "default" } else { user }).arg(password.text());
             if let [Value::Error(error)] = &self.exchange(&mut stream, &[auth]).await?[..] {
                 // The server's text may repeat the arguments.
