@@ -26,6 +26,18 @@ fn clients_renew_their_tokens_or_are_disconnected() {
 
 #[test]
 #[ignore = "test-long: needs openssl"]
+fn only_the_same_user_renews_a_login() {
+    passes("reauthentication");
+}
+
+#[test]
+#[ignore = "test-long: needs go, node and openssl"]
+fn nats_clients_authenticate_with_tokens_and_nkeys() {
+    passes("nats_logins");
+}
+
+#[test]
+#[ignore = "test-long: needs openssl"]
 fn a_failing_issuer_affects_only_tokens_with_unknown_keys() {
     passes("outages");
 }

@@ -14,10 +14,20 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
+func natsLogin(user string) nats.Option {
+	if seedFile := os.Getenv("FLOTILLA_NATS_SEED"); seedFile != "" {
+		return sure(nats.NkeyOptionFromSeed(seedFile))
+	}
+	if token := os.Getenv("FLOTILLA_NATS_TOKEN"); token != "" {
+		return nats.Token(token)
+	}
+	return nats.UserInfo(user, os.Getenv("FLOTILLA_PASSWORD"))
+}
+
 func closingCommand() {
 	user, ctx := os.Getenv("FLOTILLA_USER"), context.Background()
 	newID := func() string { return fmt.Sprint(rand.Int64()) }
-	options := []nats.Option{nats.UserInfo(user, os.Getenv("FLOTILLA_PASSWORD")),
+	options := []nats.Option{natsLogin(user),
 		nats.CustomInboxPrefix(os.Getenv("FLOTILLA_INBOX")), nats.Timeout(natsPatience), nats.NoReconnect()}
 	if ca := os.Getenv("FLOTILLA_CA"); ca != "" {
 		options = append(options, nats.RootCAs(ca))

@@ -2,10 +2,11 @@
 'use strict'
 
 const { randomInt } = require('node:crypto')
+const { readFileSync } = require('node:fs')
 const { createInterface } = require('node:readline')
 const { jetstream, jetstreamManager } = require('@nats-io/jetstream')
 const { Kvm } = require('@nats-io/kv')
-const { connect } = require('@nats-io/transport-node')
+const { connect, nkeyAuthenticator } = require('@nats-io/transport-node')
 const { expect } = require('./report.js')
 
 const { FLOTILLA_NATS: servers, FLOTILLA_INBOX: inboxPrefix } = process.env
@@ -14,8 +15,14 @@ const PATIENTLY = { timeout: 20_000 }
 
 const newId = () => `${randomInt(10 ** 12)}`
 
+function login() {
+  const { FLOTILLA_NATS_TOKEN: token, FLOTILLA_NATS_SEED: seedFile } = process.env
+  if (seedFile) return { authenticator: nkeyAuthenticator(readFileSync(seedFile)) }
+  return token ? { token } : { user, pass }
+}
+
 async function main() {
-  const client = await connect({ servers, user, pass, inboxPrefix, tls: caFile ? { caFile } : null, reconnect: false })
+  const client = await connect({ servers, ...login(), inboxPrefix, tls: caFile ? { caFile } : null, reconnect: false })
   const [js, manager] = [jetstream(client, PATIENTLY), await jetstreamManager(client, PATIENTLY)]
 
   client.subscribe(`${user}.ask`, { callback: (_error, request) => request.respond() })

@@ -100,8 +100,11 @@ async def by_redis():
 async def by_nats():
     import nats
 
-    url = f"nats://{USER}:{PASSWORD}@{os.environ['FLOTILLA_NATS']}"
-    client = await nats.connect(url, tls=TLS, inbox_prefix=os.environ["FLOTILLA_INBOX"], allow_reconnect=False)
+    token = os.environ.get("FLOTILLA_NATS_TOKEN")
+    seed_file = os.environ.get("FLOTILLA_NATS_SEED")
+    login = "" if token or seed_file else f"{USER}:{PASSWORD}@"
+    client = await nats.connect(f"nats://{login}{os.environ['FLOTILLA_NATS']}", token=token, nkeys_seed=seed_file,
+                                tls=TLS, inbox_prefix=os.environ["FLOTILLA_INBOX"], allow_reconnect=False)
     js = client.jetstream(timeout=WAIT)
 
     async def answer(request):
