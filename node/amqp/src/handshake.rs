@@ -110,7 +110,9 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     async fn frame(&mut self) -> Result<Frame, End> {
         let access = &self.shared.rooms.access;
         match self.input.frame().await {
-            Err(input::Error::Wire(wire::amqp::Error::FrameTooLarge { .. })) if access.has_issuers(self.caller) => {
+            Err(input::Error::Wire(wire::amqp::Error::FrameTooLarge { .. }))
+                if access.tokens().has_issuers(self.caller) =>
+            {
                 access.refuse_oversized_login(self.caller).await;
                 Err(failure!(AccessRefused, "Login was refused: the token or the client properties are too large.")
                     .into())

@@ -35,11 +35,11 @@ pub async fn log_in(access: &Access, caller: &Caller, start_ok: &StartOk) -> Res
 /// # Errors
 /// The token is invalid, belongs to another user, or cannot be verified yet.
 pub async fn renew(access: &Access, caller: &Caller, token: &[u8]) -> Result<(), Failure> {
-    if access.time_left(caller).is_none() {
+    if access.tokens().time_left(caller).is_none() {
         return Ok(());
     }
-    let login = access.log_in_by_token(caller, token).await;
-    login.and_then(|principal| access.renew(caller, &principal)).map_err(|refusal| match refusal {
+    let login = access.tokens().log_in_by_token(caller, token).await;
+    login.and_then(|principal| access.tokens().renew(caller, &principal)).map_err(|refusal| match refusal {
         AccessError::Unsure => failure!(ConnectionForced, "{refusal}"),
         _ => failure!(AccessRefused, "New secret was refused: the token is invalid or belongs to another user."),
     })

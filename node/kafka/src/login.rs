@@ -132,7 +132,7 @@ impl Login {
 
     /// The largest frame that the client may send until it has logged in.
     pub(super) fn frame_bytes_max(&self) -> usize {
-        let may_be_token = self.exchange.is_some() && self.access().has_issuers(&self.caller);
+        let may_be_token = self.exchange.is_some() && self.access().tokens().has_issuers(&self.caller);
         if may_be_token { OVERSIZED_BYTES_MAX } else { LOGIN_BYTES_MAX }
     }
 
@@ -210,7 +210,9 @@ impl Login {
     fn handshake(&mut self, call: &Call, body: Bytes) -> Result<Bytes, Error> {
         let request: SaslHandshakeRequest = messages::decode_request(call.version, body)?;
         let mut offered = Mechanism::ALL.to_vec();
-        offered.retain(|mechanism| *mechanism != Mechanism::OAuthBearer || self.access().has_issuers(&self.caller));
+        offered.retain(|mechanism| {
+            *mechanism != Mechanism::OAuthBearer || self.access().tokens().has_issuers(&self.caller)
+        });
         let chosen = offered.iter().copied().find(|mechanism| mechanism.name() == request.mechanism.as_str());
         let is_another = self.session.as_ref().is_some_and(|session| Some(session.mechanism) != chosen);
 
@@ -270,7 +272,7 @@ impl Login {
     /// How soon a client that has just logged in must reauthenticate.
     fn session_lifetime(&self) -> Option<Duration> {
         let configured = Some(self.access().settings().login_lifetime).filter(|lifetime| !lifetime.is_zero());
-        configured.into_iter().chain(self.access().time_left(&self.caller)).min()
+        configured.into_iter().chain(self.access().tokens().time_left(&self.caller)).min()
     }
 
     /// Takes the client's next token, which is `None` if it is oversized, and returns the server's.
@@ -283,7 +285,7 @@ impl Login {
             (Mechanism::OAuthBearer, _) if exchange.is_rejected => return Err(AccessError::WrongLogin.into()),
             (Mechanism::OAuthBearer, _) => {
                 let bearer = Bearer::read(token).map_or("", |bearer| bearer.token);
-                match Box::pin(access.log_in_by_token(&self.caller, bearer.as_bytes())).await {
+                match access.tokens().log_in_by_token(&self.caller, bearer.as_bytes()).await {
                     Err(AccessError::WrongLogin) => {
                         self.exchange = Some(Exchange { is_rejected: true, ..exchange });
                         return Ok(Bytes::from_static(Bearer::REJECTION));
@@ -317,8 +319,8 @@ impl Login {
     }
 
     fn begin_session(&mut self, mechanism: Mechanism, principal: Principal) -> Result<(), Error> {
-        let caller = if self.access().time_left(&self.caller).is_some() {
-            self.access().renew(&self.caller, &principal)?;
+        let caller = if self.access().tokens().time_left(&self.caller).is_some() {
+            self.access().tokens().renew(&self.caller, &principal)?;
             self.caller.clone()
         } else {
             Arc::new(self.caller.as_principal(principal))

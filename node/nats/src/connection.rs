@@ -130,7 +130,7 @@ async fn run_jobs(mut begun: mpsc::UnboundedReceiver<BoxFuture<'_, ()>>) {
 async fn token_expired(client: &Client) {
     let access = client.session.access();
     let caller = &client.session.caller;
-    if access.time_left(caller).is_none() {
+    if access.tokens().time_left(caller).is_none() {
         return std::future::pending().await;
     }
     access.revoked(|| if access.admits(caller) == Err(AccessError::Expired) { Err(()) } else { Ok(()) }).await;

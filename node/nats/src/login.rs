@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
-use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal};
+use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal, log_in_by_nkey};
 use node_core::cluster::RegisteredConnection;
 use node_core::seams::Stream;
 use node_core::subjects::SubjectSession;
@@ -110,7 +110,7 @@ pub async fn log_in(
     let admitted = match options {
         Ok(_) if !has_place => Err("Maximum Connections Exceeded".to_owned()),
         Ok(options) => admit(shared, registered, caller, greeting, &options).await.map(|session| (session, options)),
-        Err(BadLine::Wire(nats::Error::LongLine)) if access.has_issuers(&caller) => {
+        Err(BadLine::Wire(nats::Error::LongLine)) if access.tokens().has_issuers(&caller) => {
             access.refuse_oversized_login(&caller).await;
             Err(VIOLATION.to_owned())
         }
@@ -197,7 +197,7 @@ async fn identify(
 ) -> Result<(Principal, String), AccessError> {
     let access = shared.rooms.cluster.access();
     if !options.nkey.is_empty() {
-        return access.log_in_by_nkey(caller, &options.nkey, &greeting.nonce(shared), &options.sig).await;
+        return log_in_by_nkey(access, caller, &options.nkey, &greeting.nonce(shared), &options.sig).await;
     }
 
     let named = options.user.rsplit_once(':').filter(|_| access.principal(&options.user).is_none());
@@ -208,7 +208,7 @@ async fn identify(
     } else if let Some((name, password)) = options.auth_token.split_once(':') {
         access.log_in(caller, name.as_bytes(), password.as_bytes(), PasswordSource::Users).await?
     } else {
-        access.log_in_by_token(caller, options.auth_token.as_bytes()).await?
+        access.tokens().log_in_by_token(caller, options.auth_token.as_bytes()).await?
     };
     Ok((principal, vhost.to_owned()))
 }
@@ -224,8 +224,8 @@ async fn check_password(
     if !user.is_empty() && !access.ignores_name(user).await {
         return access.log_in(caller, user.as_bytes(), password, PasswordSource::Users).await;
     }
-    if access.is_oauth_token(password) {
-        let login = access.log_in_by_token(caller, password).await;
+    if access.tokens().is_oauth_token(password) {
+        let login = access.tokens().log_in_by_token(caller, password).await;
         if login != Err(AccessError::WrongLogin) || access.switches().requires_login() {
             return login;
         }

@@ -109,8 +109,12 @@ impl Client {
     pub fn log_in(&self, principal: Principal) -> Result<()> {
         // Subscriptions keep the caller that made them, so a renewal must extend that caller's login.
         let current = self.caller();
-        if current.principal == principal && self.access().time_left(&current).is_some() {
-            return self.access().renew(&current, &principal).map_err(|_| Failure::Refused(WRONG_LOGIN.to_owned()));
+        if current.principal == principal && self.access().tokens().time_left(&current).is_some() {
+            return self
+                .access()
+                .tokens()
+                .renew(&current, &principal)
+                .map_err(|_| Failure::Refused(WRONG_LOGIN.to_owned()));
         }
 
         let caller = Arc::new(self.at_first.as_principal(principal));

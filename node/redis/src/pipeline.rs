@@ -187,7 +187,7 @@ impl<'a> Pipeline<'a> {
             Ended::Connection(end) => Err(end),
             // Before a login, only a token has a reason to be this long.
             Ended::Protocol(wire::resp::Error::LongWord(_))
-                if self.client.is_stranger() && self.client.access().has_issuers(&self.client.caller()) =>
+                if self.client.is_stranger() && self.client.access().tokens().has_issuers(&self.client.caller()) =>
             {
                 let refusal = self.client.access().refuse_oversized_login(&self.client.caller()).await;
                 self.client.put(Reply::Error(WRONG_LOGIN.to_owned())).await;
