@@ -48,7 +48,8 @@ fn explained(code: ErrorCode, message: Option<&str>) -> String {
     match (message, code) {
         (Some(message), _) => format!(": {message}"),
         (None, TopicAuthorizationFailed | GroupAuthorizationFailed | ClusterAuthorizationFailed) => {
-            ": permission denied; an administrator can list the missing permissions with `flotilla acl missing`"
+            ": permission denied; in Flotilla, an administrator can list the missing permissions with \
+             `flotilla acl missing`"
                 .to_owned()
         }
         (None, _) => String::new(),

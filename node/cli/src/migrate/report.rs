@@ -98,7 +98,8 @@ impl Reporter {
         let bytes = board.copied_bytes.get();
         let speed = ((bytes - self.printed_bytes) as f64 / elapsed.as_secs_f64()) as u64;
         let lag = lag_in_words(total_lag(report), report.remaining_seconds);
-        let waiting = board.obstacle().map(|obstacle| format!("; waiting: {obstacle}")).unwrap_or_default();
+        let obstacle = board.obstacle().filter(|obstacle| !report.problems.contains(obstacle));
+        let waiting = obstacle.map(|obstacle| format!("; waiting: {obstacle}")).unwrap_or_default();
         let line = format!("copied {} ({}/s), {lag}{waiting}", output::bytes(bytes), output::bytes(speed));
         if line != self.printed_line {
             output::note(&line);

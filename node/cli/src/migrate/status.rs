@@ -72,7 +72,7 @@ fn describe(record: &Migration, now_ms: i64) -> anyhow::Result<MigrationStatus> 
             side: Side::active_in(topic.side),
             state: match topic.side {
                 Stage::Source => "mirror",
-                Stage::Flotilla | Stage::Released => "open",
+                Stage::Flotilla | Stage::Released => "writable",
                 Stage::Returning => "returning",
                 Stage::Returned => "returned",
             },
@@ -84,7 +84,7 @@ fn describe(record: &Migration, now_ms: i64) -> anyhow::Result<MigrationStatus> 
         });
     }
     for (name, side) in super::redis::sides(record)? {
-        let state = if side == Side::Flotilla { "open" } else { "returned" };
+        let state = if side == Side::Flotilla { "writable" } else { "returned" };
         logs.push(LogStatus { name, side, state, copies_back: false, lag: None, stopped: None, gaps: Vec::new() });
     }
     let groups = groups.into_iter().map(|name| GroupStatus {

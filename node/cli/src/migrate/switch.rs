@@ -53,7 +53,7 @@ struct Snapshot {
 
 pub async fn run<S: Source>(source: &S, ledger: &Ledger, context: &Context, request: Request<'_>) -> Result<ExitCode> {
     let Request { to, set, .. } = request;
-    ensure!(!set.topics.is_empty() || !set.groups.is_empty(), "name what moves, with --topic or --group");
+    ensure!(!set.topics.is_empty() || !set.groups.is_empty(), "name what moves, with --topic, --stream or --group");
     ensure!(set.strings.is_empty(), "--strings applies only to Redis");
     if !S::HAS_WAY_BACK {
         ensure!(set.groups.is_empty(), "a consumer moves with its stream: omit --group");
