@@ -416,6 +416,13 @@ groups:
         annotations:
           summary: "A node's certificate has expired or is not valid yet, so TLS clients reject the node. Find the node and the certificate with `flotilla cluster health`, and replace the certificate."
           runbook: docs/runbook.md#a-certificate-ends-soon
+      - alert: IssuerUnreachable
+        expr: flotilla:findings{kind="issuer_unreachable"} > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A node cannot fetch the keys of an OAuth issuer, so tokens that are signed with a new key do not work. Run `flotilla cluster health` for the reason."
+          runbook: docs/runbook.md#logins-by-token-fail
       - alert: RulesLenient
         expr: flotilla:findings{kind="lenient_rules"} > 0
         for: 1h
