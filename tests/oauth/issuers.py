@@ -40,7 +40,7 @@ def openssl(*words: Any) -> bytes:
 
 def issuer_settings(name: str, **values: Any) -> tuple[str, ...]:
     """The section [oauth.NAME], as arguments of --set."""
-    return tuple(f"oauth.{name}.{key}={json.dumps(value) if isinstance(value, list) else value}"
+    return tuple(f"oauth.{name}.{key}={','.join(value) if isinstance(value, list) else value}"
                  for key, value in ({"audience": AUDIENCE} | values).items())
 
 
