@@ -174,7 +174,7 @@ def only_an_administrator_learns_why_a_token_is_rejected(cluster: Cluster) -> No
     token = cluster.issuer.token
     for given, port, status, text in [
         (token("id-7"), "nats", 0, "checked"),
-        (token("id-7"), "kafka", 1, "kafka"),
+        (token("id-7"), "kafka", 1, "only for other ports"),
         (token("id-7", aud="other"), "admin", 1, "audience"),
         (token("id-7", exp=1), "admin", 1, "expired"),
         (token("checked"), "admin", 1, "flotilla user add"),
