@@ -34,6 +34,7 @@ class Connection:
     def __init__(self, flotilla: Flotilla, port: str) -> None:
         number = int(flotilla.nodes[0][port].rpartition(":")[2])
         plain = socket.create_connection(("127.0.0.1", number), TIMEOUT_S)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if port == "nats":
             plain.makefile("rb").readline()
         self.socket = ssl.create_default_context(cafile=flotilla.ca).wrap_socket(plain, server_hostname="127.0.0.1")

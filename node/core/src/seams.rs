@@ -155,6 +155,7 @@ pub struct Stream {
     put_back: Bytes,
     /// How many more bytes may be read.
     read_limit: Option<usize>,
+    has_paused_at_limit: bool,
     meter: Option<Arc<ByteMeter>>,
     extra_listener: Option<Arc<config::ExtraListener>>,
 }
@@ -169,6 +170,7 @@ impl Stream {
             good: None,
             put_back: Bytes::new(),
             read_limit: None,
+            has_paused_at_limit: false,
             meter: None,
             extra_listener: None,
         }
@@ -295,6 +297,13 @@ impl AsyncRead for Stream {
             return Poll::Ready(Ok(()));
         }
         if self.read_limit == Some(0) {
+            // After a TLS handshake, tokio-rustls reads on into the first request until a read is pending. One pending
+            // read lets a complete handshake return, so that its caller lifts the limit.
+            if !self.has_paused_at_limit {
+                self.has_paused_at_limit = true;
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the remote side sent more data than allowed",
