@@ -1,11 +1,13 @@
-"""What a second login does to an open connection, and the command line's own login at the Kafka port."""
+"""What a second login does to an open connection, large logins, and the command line's login at the Kafka port."""
 
+import socket
 import ssl
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 import pika
-from harness import Flotilla, cli, new_file, run_scenarios, scenario, session
+from harness import TIMEOUT_S, Flotilla, cli, new_file, run_scenarios, scenario, session
 from issuers import MockIssuer
 from logins import (ACCEPTED, REFUSED, SASL_AUTHENTICATE, SASL_HANDSHAKE, Connection, bind, expect, kafka_oauthbearer,
                     redis_auth, sized)
@@ -89,6 +91,29 @@ def a_redis_subscription_is_renewed_only_by_its_own_user(flotilla: Flotilla, iss
 @scenario
 def a_token_beyond_the_frame_limits_gets_the_ordinary_error(flotilla: Flotilla, issuer: MockIssuer) -> None:
     expect(REFUSED, flotilla, issuer.token("ann", padding="x" * 20_000))
+
+
+@scenario
+def a_large_token_may_arrive_together_with_the_tls_handshake(flotilla: Flotilla, issuer: MockIssuer) -> None:
+    host, port = flotilla.nodes[0]["redis"].split(":")
+    plain = socket.create_connection((host, int(port)), TIMEOUT_S)
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    context = ssl.create_default_context(cafile=flotilla.ca)
+    # Pads the handshake as a client certificate would, because the node checks its limit only between reads.
+    context.set_alpn_protocols(["x" * 250] * 20)
+    tls = context.wrap_bio(incoming, outgoing, server_hostname=host)
+
+    def complete(step: Callable[[], bytes | None]) -> bytes | None:
+        """Sends only when the step needs a response, so the handshake's last message waits for the login."""
+        while True:
+            with suppress(ssl.SSLWantReadError):
+                return step()
+            plain.sendall(outgoing.read())
+            assert incoming.write(plain.recv(1 << 16)), "the node closed the connection"
+
+    complete(tls.do_handshake)
+    tls.write(f"AUTH {issuer.token('ann', padding='x' * 11_900)}\r\n".encode())
+    assert complete(tls.read) == b"+OK\r\n"
 
 
 @scenario
