@@ -155,7 +155,6 @@ pub struct Stream {
     put_back: Bytes,
     /// How many more bytes may be read.
     read_limit: Option<usize>,
-    has_yielded_at_limit: bool,
     has_paused_at_limit: bool,
     meter: Option<Arc<ByteMeter>>,
     extra_listener: Option<Arc<config::ExtraListener>>,
@@ -171,7 +170,6 @@ impl Stream {
             good: None,
             put_back: Bytes::new(),
             read_limit: None,
-            has_yielded_at_limit: false,
             has_paused_at_limit: false,
             meter: None,
             extra_listener: None,
@@ -299,12 +297,6 @@ impl AsyncRead for Stream {
             return Poll::Ready(Ok(()));
         }
         if self.read_limit == Some(0) {
-            // tokio-rustls reads beyond the handshake until a read is pending or the first record is complete. That
-            // record can hold a token of 16 KiB. One pending read lets a finished handshake return and lift the limit.
-            if !std::mem::replace(&mut self.has_yielded_at_limit, true) {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
-            }
             // After a TLS handshake, tokio-rustls reads on into the first request until a read is pending. One pending
             // read lets a complete handshake return, so that its caller lifts the limit.
             if !self.has_paused_at_limit {
