@@ -66,7 +66,7 @@ def bad_tokens() -> list[Case]:
         Case("own key URL", foreign.sign(claims, jku=f"{stranger.url}/jwks"), "corp publishes no"),
         Case("encryption key", people.keys[1].sign(people.claims("1", email=EMAIL, email_verified=True)),
              "people publishes no"),
-        Case("own key", foreign.sign(claims, kid=None, jwk=foreign.jwk), "signature does not match"),
+        Case("own key", foreign.sign(claims, kid=key.kid, jwk=foreign.jwk), "signature does not match"),
         Case("changed claims", f"{header}.{encode(claims)}.{signature}", "signature does not match"),
         Case("no signature", f"{header}.{encode(claims)}.", "signature does not match"),
         Case("algorithm of another key", key.sign(claims, alg="RS256"), "signature does not match"),

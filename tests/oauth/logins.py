@@ -10,6 +10,7 @@ import ssl
 import struct
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import cache
 from http.client import HTTPResponse
 
 from harness import TIMEOUT_S, Flotilla
@@ -28,6 +29,11 @@ def sized(width: int, data: bytes) -> bytes:
     return len(data).to_bytes(width, "big") + data
 
 
+@cache
+def tls_context(ca: str) -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=ca)
+
+
 class Connection:
     """A TLS connection to a port of the first node."""
 
@@ -37,7 +43,7 @@ class Connection:
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if port == "nats":
             plain.makefile("rb").readline()
-        self.socket = ssl.create_default_context(cafile=flotilla.ca).wrap_socket(plain, server_hostname="127.0.0.1")
+        self.socket = tls_context(flotilla.ca).wrap_socket(plain, server_hostname="127.0.0.1")
         self.send = self.socket.sendall
         self.input = self.socket.makefile("rb")
 
