@@ -87,8 +87,9 @@ def bad_tokens() -> list[Case]:
 
 
 def expect_all(expected: str, flotilla: Flotilla, attempts: list[tuple[Case, Login]]) -> None:
+    """Sends the name of a user without a password, which saves the node from hashing each token as a password."""
     with ThreadPoolExecutor(100) as pool:
-        results = list(pool.map(lambda attempt: log_in(flotilla, attempt[1], attempt[0].token), attempts))
+        results = list(pool.map(lambda attempt: log_in(flotilla, attempt[1], attempt[0].token, "billing"), attempts))
     wrong = [f"{case.name}, {login.__name__}: {result}"
              for (case, login), result in zip(attempts, results) if result != expected]
     assert not wrong, "\n".join(wrong)
