@@ -51,7 +51,10 @@ pub async fn pass(
     let is_api = request.uri().path().starts_with("/api/");
     let is_console = request.uri().path() == "/" || request.uri().path().starts_with("/console/");
     let given = credentials(request.headers());
-    let challenge = if matches!(given, Some(Credentials::Token(_))) { BEARER_CHALLENGE } else { BASIC_CHALLENGE };
+    let challenge = match given {
+        Some(Credentials::Token(_)) if !guard.access.tokens().issuers().is_empty() => BEARER_CHALLENGE,
+        _ => BASIC_CHALLENGE,
+    };
     let admitted = match peer.caller() {
         Some(stranger) => Box::pin(guard.admit(stranger, given.as_ref(), is_api)).await,
         None => Err(AccessError::Unsure),
