@@ -35,11 +35,11 @@ pub enum Verb {
   flotilla user add shop --app shop. --out shop
   flotilla user add billing --password-stdin
   flotilla user add billing.example.com --no-password
-  flotilla user add billing --issuer k8s --subject system:serviceaccount:shop:billing")]
+  flotilla user add billing --issuer corp --subject billing")]
     Add(add::NewUser),
     /// Change how a user authenticates. Replacing or removing a token binding or an nkey closes the user's connections
     #[command(after_help = "Examples:
-  flotilla user set billing --issuer k8s --subject system:serviceaccount:shop:billing
+  flotilla user set billing --issuer corp --subject billing
   flotilla user set billing --no-password")]
     Set(identity::IdentityChange),
     /// Read an OAuth token from standard input, and show its user or the reason why a node rejects it

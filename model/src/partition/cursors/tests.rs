@@ -60,7 +60,7 @@ fn ok(base_offset: i64) -> AppendReply {
 #[test]
 fn a_cursor_begins_at_the_log_start_and_tracks_every_append() {
     let mut log = log();
-    publish(&mut log, &[], 6);
+    publish(&mut log, &[], 5);
     log.apply(Payload::log_start(0, 2));
     let config = Config { priority: 4, ..Config::default() };
     assert_eq!(open(&mut log, 0, config), Ok(Reply::Changed(3)), "existing messages are ready");
@@ -235,7 +235,7 @@ fn an_undecodable_entry_changes_nothing() {
     };
     assert_eq!(log.apply(hostile(&[0, 0], 1)).0, Replied::Dead(DeadReason::Body));
     assert_eq!(log.apply(hostile(&[9, 0, 0], 1)).0, Replied::Dead(DeadReason::Body));
-    assert_eq!(log.apply(hostile(&[], 5)).0, Replied::Dead(DeadReason::Header("version 6".into())));
+    assert_eq!(log.apply(hostile(&[], 6)).0, Replied::Dead(DeadReason::Header("version 6".into())));
     let undecoded = Payload::command(Tag::CursorBatch, 0, Bytes::from_static(b"junk"));
     assert_eq!(log.apply(undecoded).0, Replied::Dead(DeadReason::Body));
     assert_eq!((log.machine.next_offset(), log.machine.cursor(0).cloned()), (0, before));
