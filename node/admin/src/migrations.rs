@@ -10,7 +10,9 @@ use node_core::migrations::{
     self, Migration, MigrationError, MigrationList, MigrationRequest, ProgressRequest, StepResult,
 };
 use node_core::rooms::Rooms;
+use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::problem::{InBody, InPath, Problem};
 
@@ -27,13 +29,23 @@ impl From<MigrationError> for Problem {
     }
 }
 
+#[derive(Serialize, ToSchema)]
+pub struct Migrations {
+    /// The cluster's time, in ms since 1970.
+    now_ms: i64,
+    /// The records that `flotilla migrate` keeps. For a summary, use `flotilla migrate status -o json`.
+    #[schema(value_type = Vec<Object>)]
+    migrations: Vec<Migration>,
+}
+
 /// Lists the migrations from other brokers, with the active side of each topic and group
 #[utoipa::path(get, path = "/v1/migrations", tag = "cluster", operation_id = "list_migrations",
-    responses((status = 200, description = "The migrations", body = Object),
+    responses((status = 200, description = "The migrations", body = Migrations),
         (status = "default", description = "The controller does not respond", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn list(State(rooms): State<Rooms>) -> Result<Json<MigrationList>, Problem> {
-    Ok(Json(migrations::list(&rooms.cluster).await?))
+pub async fn list(State(rooms): State<Rooms>) -> Result<Json<Migrations>, Problem> {
+    let MigrationList { now_ms, migrations } = migrations::list(&rooms.cluster).await?;
+    Ok(Json(Migrations { now_ms, migrations }))
 }
 
 /// Starts, extends, cuts over, rolls back or ends a migration, for `flotilla migrate`
