@@ -15,7 +15,7 @@ pub const CLAIM_RENEWED_MS: &str = "claim_renewed_ms";
 pub const YIELDED: &str = "yielded";
 /// The known lags, by log.
 pub const LAGS: &str = "lags";
-/// Why `run` does not copy a log, by log. Unlike a [`Stop`], such a reason can pass by itself.
+/// Why `run` does not copy a log, by log. Unlike a [`Stop`], such a reason can be temporary.
 pub const STOPPED: &str = "stopped";
 /// The logs that Flotilla had at the first cutover. Any later log is also created at the source.
 pub const EARLIER_LOGS: &str = "earlier_logs";

@@ -70,7 +70,7 @@ fn held_size(machine: &PartitionMachine) -> u64 {
     }
 }
 
-/// Updates the gauges, and returns the findings that this node knows by itself.
+/// Updates the gauges, and returns the findings that need no data from other nodes.
 pub(super) fn show_migrations(base: &Base) -> Vec<Finding> {
     let totals = migrations_here(base);
     let gauges = &base.metrics().health.migrations;
