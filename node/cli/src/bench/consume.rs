@@ -18,13 +18,9 @@ use crate::client_of;
 
 const WAIT: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The time between filling and draining. A node slows readers of old records down until its producers have been quiet
-/// for 100 ms; `bench catch-up` measures that.
-const SETTLE_DELAY: Duration = Duration::from_millis(200);
 
 pub async fn run(load: &Load, target: &Target, topics: &[Topic]) -> anyhow::Result<Report> {
     let ends = fill(load, load.pace.rate, target, topics).await?;
-    sleep(SETTLE_DELAY).await;
 
     let meter = Arc::new(Meter::default());
     let window = target.observe(&meter, drain_all(load, &target.bootstrap, topics, &ends, &meter)).await?;
