@@ -439,6 +439,12 @@ impl Group {
     }
 }
 
+/// Makes the leader of `group` tell the follower on `node` of each commit at once, until its term ends.
+pub fn send_commit_notices(group: &Group, node: NodeId) {
+    let term = group.inner.status.borrow().term;
+    group.published().commit_notices.enable(node, term);
+}
+
 fn refused(count: usize, error: ProposeError) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {
     ready(vec![Err(error); count]).boxed()
 }

@@ -12,6 +12,7 @@
 pub mod backup;
 mod change;
 mod channels;
+mod commit_notices;
 mod confirmations;
 mod deadlines;
 mod derived;
@@ -61,7 +62,7 @@ pub use deadlines::DeadlineTimes;
 pub use digests::StateDigest;
 pub use error::{Error, ProposeError};
 pub use fairness::Fairness;
-pub use group::{Group, Proposed};
+pub use group::{Group, Proposed, send_commit_notices};
 pub use groups::RaftGroups;
 pub use owner::owner;
 pub use purge::Space;

@@ -189,20 +189,21 @@ impl Peer {
 }
 
 /// Drops a request without entries, unless it is the last. openraft makes one after each commit, and sending it costs
-/// nearly as much as an entry. The next entry or heartbeat carries the commit index too, and no client waits for a
-/// follower's apply.
-fn with_entries<S>(input: S) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
+/// nearly as much as an entry. The next entry or heartbeat carries the commit index too. `has_readers` says whether
+/// clients wait for the follower's apply in a term, in which case nothing is dropped.
+fn with_entries<S>(input: S, has_readers: impl Fn(u64) -> bool) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    futures::stream::unfold(input.fuse(), |mut input| async move {
+    futures::stream::unfold((input.fuse(), has_readers), |(mut input, has_readers)| async move {
         let mut request = input.next().await?;
         while request.entries.is_empty()
+            && !has_readers(Ballot::from(&request.vote).term)
             && let Some(next) = input.next().await
         {
             request = next;
         }
-        Some((request, input))
+        Some((request, (input, has_readers)))
     })
 }
 
@@ -238,10 +239,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         // Every node serves metadata from its own replica, so the controller's followers learn of each commit at once.
-        let input = match self.group {
-            GroupId::CONTROLLER => input.left_stream(),
-            _ => with_entries(input).right_stream(),
-        };
+        let is_controller = self.group == GroupId::CONTROLLER;
+        let published = self.published.clone();
+        let node = self.to.node();
+        let input = with_entries(input, move |term| is_controller || published.commit_notices.are_enabled(node, term));
         let steps = input.enumerate().flat_map(|(nth, request)| futures::stream::iter(self.steps(nth, request)));
         let paced = steps.then(|request| async {
             if self.step_bytes().is_some() {
@@ -436,7 +437,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_commit_index_goes_with_the_next_entries_or_at_the_end() {
         let (sender, mut receiver) = mpsc::unbounded_channel();
-        let mut sent = Box::pin(with_entries(stream::poll_fn(move |context| receiver.poll_recv(context))));
+        let mut sent = Box::pin(with_entries(stream::poll_fn(move |context| receiver.poll_recv(context)), |_| false));
         let send = |request| sender.send(request).unwrap();
         send(request(4, true, 4));
         assert_eq!(seen(sent.next().await), Some((1, 4)));
@@ -448,6 +449,19 @@ mod tests {
         drop(sender);
         assert_eq!(seen(sent.next().await), Some((0, 6)), "a heartbeat or a probe is the last of its stream");
         assert!(sent.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_with_consumers_in_this_term_learns_of_a_commit_at_once() {
+        for (node, term, requests) in [(2, 7, 1), (2, 6, 0), (3, 7, 0)] {
+            let transport = Arc::<Slow>::default();
+            let mut peer = peer(&transport, &Arc::default(), GroupId(1));
+            peer.published.commit_notices.enable(NodeId(node), term);
+            let input = stream::iter([request(5, false, 5)]).chain(stream::pending());
+            let mut answers = peer.stream_append(input, RPCOption::new(Duration::ZERO)).await.unwrap();
+            assert!(answers.next().now_or_never().is_none());
+            assert_eq!(transport.in_flight().len(), requests);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use storage::Row;
 use tokio::sync::{Notify, watch};
 
+use crate::commit_notices::CommitNotices;
 use crate::deadlines::DeadlineTimes;
 use crate::digests::{StateDigest, StateDigests};
 use crate::machine::Machine;
@@ -117,6 +118,7 @@ pub(crate) struct Published {
     /// Notified when the first deadline may be due sooner, or the log may have expired.
     pub(crate) deadline_news: Notify,
     pub(crate) tasks: Tasks,
+    pub(crate) commit_notices: CommitNotices,
     /// Closes when the state machine and all its snapshot builders are dropped.
     ended: watch::Receiver<()>,
 }
@@ -161,6 +163,7 @@ impl Published {
             snapshot_due: Notify::new(),
             deadline_news: Notify::new(),
             tasks: Tasks::default(),
+            commit_notices: CommitNotices::default(),
             ended,
         }
     }

@@ -96,6 +96,8 @@ pub struct Extras {
     pub nats: Nats,
     /// The Kafka listeners beside [`Listeners::kafka`].
     pub kafka_extra: Vec<ExtraListener>,
+    /// Leaders redirect a Kafka consumer to a follower in its rack (KIP-392).
+    pub fetch_from_followers: bool,
     pub archive: ArchiveConfig,
     /// Every object of the archive is read once in this time. `None` means `keep`, and zero disables scrubbing.
     pub archive_scrub_interval: Option<Duration>,

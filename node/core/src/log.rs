@@ -4,7 +4,7 @@
 //! `produce` validates the topic and every record. Batches are stored as the producer sent them, except that a wrong
 //! maximum timestamp is corrected. `append` queues them within a byte budget, and `actors::partition` merges the
 //! waiting batches into one entry. The actor holds batches back while the quorum does not respond. `read` returns
-//! committed batches, and `wake` waits for new ones.
+//! committed batches, and `wake` waits for new ones. `racks` lets a follower serve the consumers in its rack.
 //!
 //! Invariant: the appends of one caller to one partition are proposed in the order of the calls.
 //!
@@ -34,6 +34,7 @@ mod locate;
 mod offsets;
 mod produce;
 pub(crate) mod quiesce;
+mod racks;
 mod raw_scan;
 mod read;
 pub(crate) mod retention;
@@ -62,6 +63,7 @@ pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
 pub use duplicates::append_checking_duplicate;
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
+pub use racks::RackReader;
 pub(crate) use raw_scan::raw_scan_here;
 pub use raw_scan::{RAW_FIELD_BYTES_MAX, read_raw};
 pub use read::bytes_of;

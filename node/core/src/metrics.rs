@@ -179,6 +179,8 @@ pub struct Traffic {
     pub fetched_bytes: Family<TopicLabel, Counter>,
     /// Batches read from this node.
     pub fetched_batches: Family<TopicLabel, Counter>,
+    pub follower_fetched_bytes: Counter,
+    pub cross_rack_fetched_bytes: Counter,
     pub subjects: Subjects,
     pub channels: Channels,
     pub transactions: TransactionEnds,
@@ -507,6 +509,18 @@ impl Metrics {
         registry.register("produced_records", "Records committed through this node", traffic.produced_records.clone());
         registry.register_with_unit("fetched", "Bytes read by clients", Unit::Bytes, traffic.fetched_bytes.clone());
         registry.register("fetched_batches", "Batches read from this node", traffic.fetched_batches.clone());
+        registry.register_with_unit(
+            "follower_fetched",
+            "Bytes that Kafka consumers in this node's rack read from its followers",
+            Unit::Bytes,
+            traffic.follower_fetched_bytes.clone(),
+        );
+        registry.register_with_unit(
+            "cross_rack_fetched",
+            "Bytes read by Kafka consumers whose client.rack differs from this node's rack",
+            Unit::Bytes,
+            traffic.cross_rack_fetched_bytes.clone(),
+        );
     }
 
     fn register_storage(&mut self) {

@@ -14,7 +14,7 @@ use node_core::DoorContext;
 use node_core::access::{Access, Action, Caller, Guarded, Meter, Permit, Rate, Throttle};
 use node_core::base::Base;
 use node_core::cluster::{Cluster, ListenerKind, RegisteredConnection};
-use node_core::config::{ExtraListener, Limits};
+use node_core::config::{ExtraListener, Extras, Limits};
 use node_core::groups::Groups;
 use node_core::listening::{Budget, ClientListener};
 use node_core::log::Log;
@@ -33,6 +33,7 @@ mod api;
 mod connection;
 mod errors;
 mod login;
+mod redirects;
 mod refusals;
 mod response;
 mod sessions;
@@ -67,15 +68,15 @@ impl Deref for Rooms {
 
 /// This protocol's entry of [`node_core::Doors`].
 pub fn door(context: DoorContext) -> Task {
-    let DoorContext { rooms, budget, listener, stop, .. } = context;
+    let DoorContext { rooms, extras, budget, listener, stop } = context;
     let (groups, shares) = (rooms.groups, rooms.shares);
     let rooms = Rooms { access: rooms.access, log: rooms.log, groups, shares, cluster: rooms.cluster };
-    Box::pin(serve(rooms, budget, listener, stop))
+    Box::pin(serve(rooms, extras, budget, listener, stop))
 }
 
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let shared = Arc::new(Shared::new(rooms.clone(), budget));
+pub async fn serve(rooms: Rooms, extras: Extras, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let shared = Arc::new(Shared::new(rooms.clone(), &extras, budget));
     let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster, needs_log: true };
     let connection = |mut stream: Stream, registered: RegisteredConnection| {
         let _dropped_by_the_listener = registered.outage().note_log_use();
@@ -95,16 +96,26 @@ struct Shared {
     blocked_bytes: Semaphore,
     sessions: Sessions,
     share_sessions: ShareSessions,
+    fetch_from_followers: bool,
 }
 
 impl Shared {
-    fn new(rooms: Rooms, budget: Budget) -> Self {
+    fn new(rooms: Rooms, extras: &Extras, budget: Budget) -> Self {
         let limits = rooms.config().limits.clone();
         let metrics = rooms.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
         let blocked_bytes = Semaphore::new(throttle::BLOCKED_BYTES_MAX);
-        Self { metrics, rooms, limits, budget, blocked_bytes, sessions, share_sessions: ShareSessions::default() }
+        Self {
+            metrics,
+            rooms,
+            limits,
+            budget,
+            blocked_bytes,
+            sessions,
+            share_sessions: ShareSessions::default(),
+            fetch_from_followers: extras.fetch_from_followers,
+        }
     }
 }
 
@@ -126,6 +137,7 @@ struct Client {
     /// Set once no further request is read. Those that were read are still served.
     closed: SetOnce<()>,
     refusals: parking_lot::Mutex<refusals::Refusals>,
+    redirects: parking_lot::Mutex<redirects::Redirects>,
     /// Who is being served; `None` until the client has logged in, or a request has passed without a login.
     served: parking_lot::Mutex<Option<Arc<Caller>>>,
     /// The number of changes of security at the last heartbeat of the consumer protocol.
@@ -146,6 +158,7 @@ impl Client {
             answered: stream.reset_until(),
             closed: SetOnce::new(),
             refusals: Default::default(),
+            redirects: Default::default(),
             served: Default::default(),
             assigned_under: Default::default(),
         }

@@ -136,6 +136,7 @@ fn of_logs(bug: Bug) -> Option<Recipe> {
         AcknowledgeBeforeSync | VoteNotSynced | PurgeBeforeMoved | MoveKeepsOldest => Recipe::new(&[Table], &[]),
         PurgeByDefault | PurgePastReader | RetentionBoundary | ProducerIdsReused => Recipe::new(&[Log], &[]),
         SessionForgetsChange | SessionKeepsOffset | LostWakeUp => Recipe::new(&[Log], &[]),
+        FollowerResetsOffset => Recipe::new(&[Log], &[LAGS, SLOW_DISKS]),
         DigestIgnored => Recipe::new(&[Log], &[]),
         CommitWithoutQuorum => Recipe::new(&[Table], &[SLOW_DISKS, RESETS, DEATHS]),
         VotesUnkept | HighWatermarkAhead | DroppedTruncation => Recipe::new(&[Log], &[ISOLATION]),

@@ -80,6 +80,12 @@ impl FetchedPartition {
         }
     }
 
+    /// Whether the consumer is told to fetch from another replica.
+    #[must_use]
+    pub const fn is_redirect(&self) -> bool {
+        self.preferred_read_replica >= 0
+    }
+
     /// Bytes of all batches.
     #[must_use]
     pub fn records_bytes(&self) -> usize {

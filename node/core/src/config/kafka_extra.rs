@@ -34,11 +34,12 @@ impl ExtraListener {
     }
 }
 
-/// The settings `listeners.kafka_extra` and `advertise.kafka_extra`.
+/// The settings `listeners.kafka_extra`, `advertise.kafka_extra` and `kafka.fetch_from_followers`.
 #[derive(Clone, Debug, Default)]
 pub struct KafkaExtra {
     pub bind: Vec<Named<SocketAddr>>,
     pub advertise: Vec<Named<Option<HostPort>>>,
+    pub fetch_from_followers: bool,
 }
 
 impl KafkaExtra {

@@ -129,6 +129,8 @@ keys! {
     "amqp.users" node.listeners.amqp.users:
         "Users for AMQP and /api while the cluster does not require authentication, each as name:password. If empty, \
          guest:guest is accepted from this machine. The value is never printed.";
+    "kafka.fetch_from_followers" kafka_extra.fetch_from_followers:
+        "Redirect a Kafka consumer that sets client.rack to a replica in that rack. Requires the setting rack.";
     "redis.flush" redis.may_flush:
         "Allow FLUSHALL and FLUSHDB to delete all Redis streams and strings. Intended for tests.";
     "nats.payload_bytes_max" nats.payload_bytes_max as ByteSize: "Maximum message size for NATS clients, up to 16 MiB.";

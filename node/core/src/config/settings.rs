@@ -98,6 +98,7 @@ impl Settings {
             redis: self.redis.clone(),
             nats: self.nats.clone(),
             kafka_extra: self.kafka_extra.listeners(),
+            fetch_from_followers: self.kafka_extra.fetch_from_followers,
             archive: self.archive.clone(),
             archive_scrub_interval: self.archive_scrub_interval,
             on_failure: self.on_failure,

@@ -19,7 +19,7 @@ pub(crate) struct Bounds {
     pub(crate) log_start: i64,
     pub(crate) high_watermark: i64,
     /// A reader of committed records stops here, and reads this before it scans. Only a leader that knows its end may
-    /// report it.
+    /// report it as the end of the log.
     pub(crate) last_stable: i64,
     pub(crate) applied: u64,
     /// Compaction has moved or dropped the records below this offset.
@@ -27,6 +27,15 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
+    /// These bounds, if a reader can be at `offset`.
+    pub(super) fn containing(self, offset: i64) -> Result<Self, Error> {
+        let Self { log_start, high_watermark, .. } = self;
+        if offset < log_start || offset > high_watermark {
+            return Err(Error::OffsetOutOfRange { log_start, high_watermark });
+        }
+        Ok(self)
+    }
+
     /// Where the log ends for a reader.
     pub(super) fn end(self, isolation: Isolation) -> i64 {
         match isolation {
@@ -47,23 +56,7 @@ impl Log {
             return Err(Error::OffsetNotAvailable);
         }
         let bounds = self.check_offset(&local, request.offset).await?;
-        let wants = request.max_bytes > 0 || request.at_least_one;
-        let since = Instant::now();
-        let selected = if wants && request.offset < bounds.end(request.isolation) {
-            self.collect(&local, bounds, &request).await?
-        } else {
-            Selected::default()
-        };
-        let Selected { batches, skipped_bytes, is_full } = selected;
-        if let Some(first) = batches.first()
-            && let Some(traced) = self.traced_batch(*request.partition, Some(&first.bytes))
-        {
-            let latency_ms = i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX);
-            traced.log_after(TracedOperation { op: "fetch", offset: Some(request.offset), result: "ok" }, latency_ms);
-        }
-        let leader = self.leader(local.group());
-        let Bounds { high_watermark, last_stable, log_start, .. } = bounds;
-        Ok(ReadResult { high_watermark, last_stable, log_start, leader, batches, skipped_bytes, is_full })
+        read_within(self, &local, bounds, request).await
     }
 
     /// The bounds, if `offset` lies within them. An offset past the end needs a quorum's confirmation, because a
@@ -77,11 +70,7 @@ impl Log {
             }
             bounds = self::bounds(local)?;
         }
-        if offset < bounds.log_start || offset > bounds.high_watermark {
-            let Bounds { log_start, high_watermark, .. } = bounds;
-            return Err(Error::OffsetOutOfRange { log_start, high_watermark });
-        }
-        Ok(bounds)
+        bounds.containing(offset)
     }
 
     async fn collect(&self, local: &LocalPartition, bounds: Bounds, request: &ReadRequest) -> Result<Selected, Error> {
@@ -102,6 +91,32 @@ impl Log {
         local.traffic().fetched_bytes.inc_by(bytes_of(&selected.batches) as u64);
         Ok(selected)
     }
+}
+
+/// Reads from a leader or a follower. `bounds` must contain the requested offset.
+pub(super) async fn read_within(
+    log: &Log,
+    local: &LocalPartition,
+    bounds: Bounds,
+    request: ReadRequest,
+) -> Result<ReadResult, Error> {
+    let wants = request.max_bytes > 0 || request.at_least_one;
+    let since = Instant::now();
+    let selected = if wants && request.offset < bounds.end(request.isolation) {
+        log.collect(local, bounds, &request).await?
+    } else {
+        Selected::default()
+    };
+    let Selected { batches, skipped_bytes, is_full } = selected;
+    if let Some(first) = batches.first()
+        && let Some(traced) = log.traced_batch(*request.partition, Some(&first.bytes))
+    {
+        let latency_ms = i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX);
+        traced.log_after(TracedOperation { op: "fetch", offset: Some(request.offset), result: "ok" }, latency_ms);
+    }
+    let leader = log.leader(local.group());
+    let Bounds { high_watermark, last_stable, log_start, .. } = bounds;
+    Ok(ReadResult { high_watermark, last_stable, log_start, leader, batches, skipped_bytes, is_full })
 }
 
 pub(crate) fn bounds(local: &LocalPartition) -> Result<Bounds, Error> {

@@ -66,7 +66,7 @@ pub struct ReadResult {
     pub last_stable: i64,
     /// First offset that exists.
     pub log_start: i64,
-    /// The leader that answered, with its epoch.
+    /// The partition's leader, with its epoch.
     pub leader: Leader,
     /// Batches in offset order; may be empty at the end of the log. Of a committed read only the last may be aborted.
     pub batches: Vec<StoredBatch>,

@@ -1,7 +1,9 @@
 //! Fetch (1): reads batches from several partitions, waiting for `min_bytes` by wake-up, never by polling.
 //! The fetch session (`kafka::sessions`) decides which partitions are read and which the response lists.
+//! A consumer that names its rack may be redirected to a follower, or served by one (KIP-392).
 //! Invariant: record bytes are counted in the node's budget, and reach the socket uncopied unless in an envelope.
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
@@ -10,15 +12,15 @@ use model::record::BatchKind;
 use node_core::access::{Permit, Rate, Read};
 use node_core::base::{Error as BaseError, Leader, PartitionRef};
 use node_core::listening::MemoryPermit;
-use node_core::log::{Isolation, ReadRequest, ReadResult, SKIPPED_BYTES_MAX, StoredBatch};
-use tokio::time::{Instant, timeout_at};
+use node_core::log::{Isolation, RackReader, ReadRequest, ReadResult, SKIPPED_BYTES_MAX, StoredBatch};
+use tokio::time::{Instant, timeout, timeout_at};
 use wire::compression::Compression;
 use wire::kafka::fetch_writer::{FetchResponse, FetchedPartition, FetchedTopic, encode_fetch_response};
 use wire::kafka::messages::fetch::NodeEndpoint;
 use wire::kafka::messages::{self, FetchRequest};
 use wire::kafka::{BatchHeader, ErrorCode, Uuid};
 
-use super::{endpoints, epoch, isolation, node, partition, served_batch, topic, wait_deadline};
+use super::{NONE, endpoints, epoch, isolation, node, partition, served_batch, topic, wait_deadline};
 use crate::answer::Error;
 use crate::errors::Verb;
 use crate::response::Response;
@@ -34,6 +36,8 @@ const NO_EPOCH: i32 = -1;
 /// A response of this size leaves its last `SPARE_BYTES` unused: a further partition would read more than it adds.
 const LARGE_BYTES: usize = 1 << 20;
 const SPARE_BYTES: usize = 64 << 10;
+/// How long a follower waits to reach the offsets of a fetch. Two Raft heartbeats, which carry the commit index, fit.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) async fn answer(call: Call, body: Bytes) -> Result<Option<Response>, Error> {
     let request: FetchRequest = messages::decode_request(call.version, body)?;
@@ -86,7 +90,8 @@ struct Round {
     skipped_bytes: usize,
     /// Bytes left for the remaining partitions; zero once a batch did not fit, so that nothing is read in vain.
     left: usize,
-    /// Respond at once: after an error, or to a lagging consumer, whose whole batches may never add up to `min_bytes`.
+    /// Respond at once: after an error or a redirect, or to a lagging consumer, whose whole batches may never add up to
+    /// `min_bytes`.
     is_due: bool,
 }
 
@@ -101,6 +106,9 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
     let mut found = find_all(call, wanted);
     let partitions: Vec<PartitionRef> = found.iter().flatten().map(|partition| **partition).collect();
     let mut wake = call.rooms().log.wake(&partitions);
+    if let Some(reader) = rack_reader(call, request) {
+        let _sent_back_if_late = timeout(CATCH_UP_TIMEOUT, catch_up(&reader, wanted, &found)).await;
+    }
     loop {
         if !throttle::before_fetch(&call.client, deadline).await {
             return None;
@@ -125,6 +133,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
         held.shrink_to(round.bytes);
         let enough = round.bytes + round.skipped_bytes >= min_bytes;
         if enough || round.is_due || partitions.is_empty() || Instant::now() >= deadline {
+            record_redirects(call, wanted, &found, &round);
             return Some((round, held));
         }
         drop((round, held));
@@ -137,12 +146,43 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
     }
 }
 
+fn rack_reader<'a>(call: &'a Call, request: &'a FetchRequest) -> Option<RackReader<'a>> {
+    RackReader::new(&call.rooms().log, request.rack_id.as_str())
+}
+
+async fn catch_up(reader: &RackReader<'_>, wanted: &[Wanted], found: &[Found]) {
+    for (wanted, found) in wanted.iter().zip(found) {
+        if let Ok(partition) = found {
+            reader.catch_up(**partition, wanted.offset).await;
+        }
+    }
+}
+
+/// The follower to which this fetch of a partition is redirected.
+fn redirect(call: &Call, reader: &RackReader<'_>, partition: PartitionRef, offset: i64) -> Option<NodeId> {
+    if !call.shared.fetch_from_followers || !call.client.redirects.lock().admit(partition, offset, Instant::now()) {
+        return None;
+    }
+    reader.choose_follower(partition, |node| call.endpoint(node).is_some())
+}
+
+fn record_redirects(call: &Call, wanted: &[Wanted], found: &[Found], round: &Round) {
+    for ((wanted, found), answer) in wanted.iter().zip(found).zip(&round.partitions) {
+        if answer.is_redirect()
+            && let Ok(partition) = found
+        {
+            call.client.redirects.lock().record(**partition, wanted.offset);
+        }
+    }
+}
+
 async fn read_all(call: &Call, request: &FetchRequest, wanted: &[Wanted], found: &[Found], granted: usize) -> Round {
     let isolation = isolation(request.isolation_level);
+    let reader = rack_reader(call, request);
     let mut round = Round { left: granted, ..Round::default() };
     for (wanted, found) in wanted.iter().zip(found) {
         let mut answer = match found {
-            Ok(partition) => read(call, partition.clone(), wanted, isolation, &mut round).await,
+            Ok(partition) => read(call, reader.as_ref(), partition.clone(), wanted, isolation, &mut round).await,
             Err(code) => FetchedPartition::empty(wanted.key.partition, *code),
         };
         // For read_uncommitted the list is null, not empty.
@@ -163,6 +203,7 @@ impl Round {
         let is_sent_back = answer.error == ErrorCode::NotLeaderOrFollower
             && answer.current_leader.is_some_and(|(leader, _)| leader == here);
         self.is_due |= answer.error != ErrorCode::None && !is_sent_back;
+        self.is_due |= answer.is_redirect();
         self.partitions.push(answer);
     }
 }
@@ -186,21 +227,29 @@ fn find(call: &Call, image: &Image, key: &Key) -> Found {
 /// always makes progress (KIP-74).
 async fn read(
     call: &Call,
+    reader: Option<&RackReader<'_>>,
     partition: Permit<Read, PartitionRef>,
     wanted: &Wanted,
     isolation: Isolation,
     round: &mut Round,
 ) -> FetchedPartition {
-    let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(round.left);
+    // A redirect carries no records, but the leader still checks the epoch and the offset.
+    let follower = reader.and_then(|reader| redirect(call, reader, *partition, wanted.offset));
+    let left = if follower.is_some() { 0 } else { round.left };
+    let max_bytes = usize::try_from(wanted.bytes_max).unwrap_or(0).min(left);
     let request = ReadRequest {
         partition,
         offset: wanted.offset,
         max_bytes,
         leader_epoch: epoch(wanted.leader_epoch),
-        at_least_one: round.bytes == 0,
+        at_least_one: round.bytes == 0 && follower.is_none(),
         isolation,
     };
-    match call.rooms().log.read(request).await {
+    let result = match reader {
+        Some(reader) => reader.read(request).await,
+        None => call.rooms().log.read(request).await,
+    };
+    match result {
         Ok(read) => {
             round.is_due |= read.is_full;
             round.skipped_bytes += read.skipped_bytes;
@@ -209,7 +258,8 @@ async fn read(
                 round.is_due = true;
                 round.left = 0;
             }
-            served(call.version, wanted.key.partition, &read)
+            let preferred_read_replica = follower.map_or(NONE, node);
+            FetchedPartition { preferred_read_replica, ..served(call.version, wanted.key.partition, &read) }
         }
         Err(error) => refused(wanted.key.partition, &error, round, node(call.rooms().node_id())),
     }

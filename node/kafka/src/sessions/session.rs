@@ -77,9 +77,9 @@ impl Sent {
     /// Matches no real offsets, so the next response lists the partition.
     const NOTHING: Self = Self { high_watermark: -1, last_stable: -1, log_start: -1 };
 
-    /// An error is always sent, and so is the first response after it.
+    /// An error or a redirect is always sent, and so is the first response after it.
     fn of(answer: &FetchedPartition) -> Self {
-        if answer.error != ErrorCode::None || answer.diverging_epoch.is_some() {
+        if answer.error != ErrorCode::None || answer.diverging_epoch.is_some() || answer.is_redirect() {
             return Self::NOTHING;
         }
         Self {
@@ -147,7 +147,11 @@ impl Session {
             self.add(member);
         }
         let forgotten = planted::is(Bug::SessionForgetsChange) && !news;
-        has_records && !forgotten || news || answer.error != ErrorCode::None || answer.diverging_epoch.is_some()
+        has_records && !forgotten
+            || news
+            || answer.error != ErrorCode::None
+            || answer.diverging_epoch.is_some()
+            || answer.is_redirect()
     }
 
     fn add(&mut self, member: Member) {

@@ -173,7 +173,7 @@ impl Findings<'_> {
 
     fn extra_listeners(&mut self) {
         let settings = &self.loaded.settings;
-        let KafkaExtra { bind, advertise } = &settings.kafka_extra;
+        let KafkaExtra { bind, advertise, .. } = &settings.kafka_extra;
         self.expect(bind.len() <= EXTRA_LISTENERS_MAX, EXTRA, || {
             format!("a node can have at most {EXTRA_LISTENERS_MAX} extra listeners, not {}", bind.len())
         });
