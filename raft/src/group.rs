@@ -3,6 +3,7 @@
 //! Must never wait for a disk or a peer in a method that is not async.
 
 mod members;
+pub(crate) mod reads;
 
 use std::sync::Arc;
 
@@ -52,11 +53,12 @@ pub struct Group {
     inner: Arc<Inner>,
 }
 
-/// What the groups of one node share.
+/// What a replica uses of its node.
 pub(crate) struct Host {
     pub(crate) writer: Writer,
     pub(crate) reader: Reader,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) reads: reads::Reads,
 }
 
 struct Inner {

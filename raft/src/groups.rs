@@ -21,6 +21,7 @@ use self::restart::{FirstCampaign, PreviousLeaderships};
 use crate::fairness::LogWatch;
 use crate::gate::Gate;
 use crate::group::Host;
+use crate::group::reads::Reads;
 use crate::log_store::{LogStore, failed, settled};
 use crate::network::Network;
 use crate::published::Published;
@@ -186,7 +187,8 @@ impl RaftGroups {
             if campaigns && let Err(error) = raft.initialize(founders.into_iter().collect::<BTreeSet<_>>()).await {
                 tracing::info!(%group, %error, "the Raft group is already initialized");
             }
-            let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone() };
+            let reads = Reads::new(log.stored_term(), self.inner.transport.clone());
+            let host = Host { writer: writer.clone(), reader: reader.clone(), gate: self.inner.gate.clone(), reads };
             let roles = RoleChanges::new(&raft, members_written);
             let opened = Group::new(group, replica, raft, host, published, roles, sleep_state);
             reservation.becomes = Some(opened.clone());

@@ -50,6 +50,15 @@ struct Marks {
     is_damaged: bool,
 }
 
+/// Reads the term of a replica's stored vote. The term is readable before the replica acts on that vote.
+pub(crate) struct StoredTerm(Arc<Mutex<Marks>>);
+
+impl StoredTerm {
+    pub(crate) fn get(&self) -> Option<u64> {
+        self.0.lock().vote.map(|vote| vote.leader_id.term)
+    }
+}
+
 pub(crate) fn closed(why: &Closed) -> io::Error {
     io::Error::other(why.to_string())
 }
@@ -126,6 +135,10 @@ impl LogStore {
     /// follows the installation of a snapshot.
     pub(crate) fn members_written(&self) -> Arc<Notify> {
         self.members_written.clone()
+    }
+
+    pub(crate) fn stored_term(&self) -> StoredTerm {
+        StoredTerm(self.marks.clone())
     }
 
     fn marks(&self) -> Marks {

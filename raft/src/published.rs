@@ -175,6 +175,10 @@ impl Published {
         while ended.changed().await.is_ok() {}
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.ended.has_changed().is_err()
+    }
+
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
         self.state.read()
     }

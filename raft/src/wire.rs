@@ -45,6 +45,8 @@ pub(crate) enum Call {
     Sleep(SleepAgreement),
     /// Asks a sleeping replica to start its timers.
     Wake,
+    /// Asks for the replica's stored term, without waking it. Requires peer format 19.
+    Term,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +93,7 @@ pub(crate) enum Answer {
     Refused(Refusal),
     Asleep,
     Awake(String),
+    Term(u64),
 }
 
 /// Why a replica did not process a request.

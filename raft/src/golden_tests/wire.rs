@@ -40,6 +40,7 @@ fn calls() {
             Snapshot: Call::Snapshot { leader: ballot(), last: Some(at(300)), members: members() };
             Sleep: Call::Sleep(SleepAgreement { leader: replica(2), term: 7, last: at(9) });
             Wake: Call::Wake;
+            Term: Call::Term;
         });
     });
 }
@@ -59,6 +60,7 @@ fn answers() {
             Refused: Answer::Refused(Refusal::Stopped);
             Asleep: Answer::Asleep;
             Awake: Answer::Awake("its log is another one".to_owned());
+            Term: Answer::Term(300);
         });
         variants!(golden, Refusal {
             NotOpen: Refusal::NotOpen;

@@ -15,7 +15,7 @@ use crate::settings::ELECTION_MAX;
 use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
 use crate::wire::{Answer, Call, Candidacy, Refusal, Request};
-use crate::{Error, Frame, Group};
+use crate::{Error, Frame, Group, Witness};
 
 /// All requests are rejected once a write has run for this long. Otherwise, the heartbeats for a replica that waits for
 /// the disk would accumulate without limit. The limit is high so that a stall of all disks causes no elections.
@@ -89,6 +89,9 @@ impl RaftGroups {
             },
             Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
             Call::Wake => answered(Answer::Awake(String::new())),
+            Call::Term => {
+                answered(Witness::of(&open).map_or(Answer::Refused(Refusal::Stopped), |it| Answer::Term(it.term)))
+            }
         }
     }
 

@@ -174,7 +174,7 @@ impl RaftGroups {
                 }
                 Ok(())
             }
-            Call::Sleep(_) => Ok(()),
+            Call::Sleep(_) | Call::Term => Ok(()),
         }
     }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::machine::AppendReply;
-use model::{NodeId, Reply};
-use raft::{Kind, ProposeError};
+use model::{NodeId, ReplicaId, Reply};
+use raft::{Kind, ProposeError, Witness, confirm_read};
 
 use crate::harness::*;
 
@@ -91,6 +91,61 @@ async fn answers_from_before_a_read_do_not_confirm_a_deposed_leader() {
         cluster.net.lock().unwrap().held.remove(&link);
     }
     assert_eq!(read.await.unwrap(), Err(ProposeError::NotLeader { leader: None }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_witness_confirms_a_read_without_a_message_until_it_has_a_later_term() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let first = cluster.leader().await;
+    let followers = [first % 3 + 1, (first + 1) % 3 + 1];
+    let leader = cluster.group(first);
+    write(&leader, "x").await.unwrap();
+    cluster.converge().await;
+    let index = leader.linearize().await.unwrap();
+    assert_eq!(confirm_read(&leader, None).await, Ok(index));
+
+    let [one, other] = followers.map(|follower| cluster.group(follower));
+    assert!(confirm_read(&one, Witness::of(&other)).await.is_err(), "a follower confirms no read");
+
+    cluster.isolate(first);
+    let witness = Witness::of(&one).unwrap();
+    assert_eq!(confirm_read(&leader, Some(witness)).await, Ok(index));
+
+    let later = Witness { term: witness.term + 1, ..witness };
+    let stranger = Witness { replica: ReplicaId::new(NodeId(9), 1), ..witness };
+    let reads = [None, Witness::of(&leader), Some(later), Some(stranger)].map(|witness| confirm_read(&leader, witness));
+    assert!(futures::future::join_all(reads).await.iter().all(Result::is_err));
+
+    cluster.leader_among(&followers).await;
+    assert!(Witness::of(&one).unwrap().term > witness.term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_is_confirmed_while_either_follower_is_cut_off() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let first = cluster.leader().await;
+    let leader = cluster.group(first);
+    write(&leader, "x").await.unwrap();
+    for follower in [first % 3 + 1, (first + 1) % 3 + 1] {
+        confirm_read(&leader, None).await.unwrap();
+        cluster.isolate(follower);
+        confirm_read(&leader, None).await.unwrap();
+        cluster.heal();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_witness_is_not_a_majority_of_five() {
+    let cluster = Cluster::new(5, 5, Kind::Partition).await;
+    let first = cluster.leader().await;
+    let leader = cluster.group(first);
+    write(&leader, "x").await.unwrap();
+    cluster.converge().await;
+
+    let follower = cluster.group(first % 5 + 1);
+    confirm_read(&leader, Witness::of(&follower)).await.unwrap();
+    cluster.isolate(first);
+    assert!(confirm_read(&leader, Witness::of(&follower)).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use model::controller::topology::LogOperation;
 use node_core::access::{Caller, Delete};
 use node_core::delivery::{TrimRequest, TrimStrategy};
 use node_core::rooms::Rooms;
-use raft::Group;
+use raft::{Group, Witness, confirm_read};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -49,7 +49,8 @@ impl DeposedRefuses {
                 if self.asked.insert((deposed.id(), term)) {
                     history.count("replaced leader asked");
                     self.questions.push(runtime.spawn(trim(rooms.clone(), deposed.id())));
-                    self.questions.push(runtime.spawn(read(deposed, *successor.applied().borrow())));
+                    let committed = *successor.applied().borrow();
+                    self.questions.push(runtime.spawn(read(deposed, Witness::of(&successor), committed)));
                 }
             }
         }
@@ -71,8 +72,9 @@ fn leaders_by_group(views: &[View]) -> BTreeMap<GroupId, BTreeMap<u64, (&View, G
 }
 
 /// The replica may be elected again, and then knows of the `committed` entry.
-async fn read(deposed: Group, committed: u64) -> Option<String> {
-    let index = deposed.linearize().await.ok().filter(|index| *index < committed)?;
+async fn read(deposed: Group, witness: Option<Witness>, committed: u64) -> Option<String> {
+    let (by_heartbeats, by_witness) = futures::future::join(deposed.linearize(), confirm_read(&deposed, witness)).await;
+    let index = [by_heartbeats, by_witness].into_iter().flatten().find(|index| *index < committed)?;
     Some(format!(
         "{} confirms a read of group {} at {index}, and {committed} was committed",
         deposed.replica(),

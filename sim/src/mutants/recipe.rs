@@ -70,7 +70,7 @@ pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     let Recipe { workloads, lanes } = recipe(bug);
     let schedule = if bug == Bug::ForkUnnoticed {
         Schedule::fork()
-    } else if bug == Bug::OldAnswerConfirms {
+    } else if matches!(bug, Bug::OldAnswerConfirms | Bug::AnyWitnessConfirms) {
         focus::late_answers(seed, workloads)
     } else if bug == Bug::PointBuildsOnUnapplied {
         focus::overruled_archiver(seed, workloads)
@@ -162,7 +162,7 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         CreationForgotten => Recipe::new(&[Admins], &[RESETS, RESETS, SLOW_DISKS, SLOW_DISKS]),
         DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
         TimersStayOff => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
-        OldAnswerConfirms => Recipe::new(&[Redis, Deposed], &[]),
+        OldAnswerConfirms | AnyWitnessConfirms => Recipe::new(&[Redis, Deposed], &[]),
         SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
         CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),
         ChangeForgotten => Recipe::new(&[Table], &[MOVES, DEATHS, SLOW_DISKS]),

@@ -147,7 +147,7 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
 async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<Bytes>) {
     // Searches and fetches by offset do not count as consumption, because they serve the console and the gateways' own
     // lookups.
-    let is_read = !matches!(call, Call::Search(..) | Call::Fetch(_));
+    let is_read = !matches!(call, Call::Search(..) | Call::WitnessedSearch(..) | Call::Fetch(_));
     match stream_calls::serve_call(components, call).await {
         Ok((outcome, parts)) => {
             if let Outcome::Page(page) | Outcome::Pulled(page, _) = &outcome {

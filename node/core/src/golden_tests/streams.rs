@@ -70,6 +70,10 @@ fn calls() {
             TrimStep: Call::TrimStep(trim_step());
             Keyed: Call::Keyed { keys: vec![u128::MAX / 3], with_values: true };
             Totals: Call::Totals;
+            WitnessedSearch: Call::WitnessedSearch(back, "orders.7".to_owned(), Some(raft::Witness {
+                replica: model::ReplicaId::new(model::NodeId(2), 1),
+                term: 300,
+            }));
         });
         cursor_calls(golden);
     });

@@ -97,6 +97,9 @@ pub enum Call {
     },
     /// Like `Usage`, but omits the figures for which the leader would have to read the log. Requires storage level 6.
     Totals,
+    /// Like a confirmed `Search`, with the term of the gateway's replica, which can spare the leader a round trip to
+    /// its followers. Requires storage level 6.
+    WitnessedSearch(ReadRange, String, Option<raft::Witness>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ use futures::future::join;
 use model::named::{Named, Report};
 use model::stream::{Command, DeadlineCommand, DeletePolicy, Ephemeral, Rules, StreamRefusal, UnmetCondition};
 
+use crate::delivery::ReadRange;
 use crate::delivery::components::LogComponents;
 use crate::delivery::page::packed;
 use crate::delivery::proposals::Result;
@@ -28,6 +29,10 @@ pub(super) async fn serve_call(components: &LogComponents, call: Call) -> Result
         Call::Read(span) => return stream.read(span).await.map(packed),
         Call::Fetch(offsets) => return stream.fetch(&offsets).await.map(packed),
         Call::Search(span, pattern) => return stream.search(span, &pattern).await.map(packed),
+        Call::WitnessedSearch(span, pattern, witness) => {
+            raft::confirm_read(log.local.raft(), witness).await.map_err(|_| CallError::Retry)?;
+            return stream.search(ReadRange { confirmed: false, ..span }, &pattern).await.map(packed);
+        }
         Call::Keyed { keys, with_values } => return Box::pin(stream.find_keys(&keys, with_values)).await,
         Call::Reader(call) => return Box::pin(readers.serve_readers(call)).await,
         Call::Cursor(name, call) => return serve_consumer(components, &name, call).await,
@@ -93,8 +98,15 @@ async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
         return Err(StreamRefusal::Id(UnmetCondition::Expired.into()).into());
     }
     // A log that is being restored still contains removed records, and lacks some of the others.
-    let reads =
-        matches!(call, Call::Read(_) | Call::Fetch(_) | Call::Search(..) | Call::Subjects { .. } | Call::Keyed { .. });
+    let reads = matches!(
+        call,
+        Call::Read(_)
+            | Call::Fetch(_)
+            | Call::Search(..)
+            | Call::WitnessedSearch(..)
+            | Call::Subjects { .. }
+            | Call::Keyed { .. }
+    );
     if reads && log.machine(|machine| machine.stream().is_loading())? {
         log.confirm().await?;
         return Err(StreamRefusal::Id(UnmetCondition::Sealed.into()).into());

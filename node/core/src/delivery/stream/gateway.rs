@@ -16,6 +16,7 @@ use model::controller::topology::{KindRefusal, LogOperation};
 use model::level::{Level, LevelTooLow};
 use model::stream::{Condition, Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
 use model::subject;
+use raft::Witness;
 use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
@@ -241,7 +242,13 @@ impl StreamGateway {
         span: ReadRange,
         pattern: &str,
     ) -> Result<Page, StreamError> {
-        Ok(self.page(stream, Call::Search(span, pattern.to_owned())).await?.cut(usize::MAX, span.backwards))
+        let call = if span.confirmed && self.context().image.borrow().require(Level::V6).is_ok() {
+            let witness = self.context().router.local(stream.group()).and_then(|local| Witness::of(local.raft()));
+            Call::WitnessedSearch(span, pattern.to_owned(), witness)
+        } else {
+            Call::Search(span, pattern.to_owned())
+        };
+        Ok(self.page(stream, call).await?.cut(usize::MAX, span.backwards))
     }
 
     /// Counts the records of each subject that matches one of `patterns`, in a prefix of `span`. The caller continues
