@@ -60,6 +60,7 @@ bugs! {
     SleepThroughEntries = "entries and heartbeats do not wake a sleeping replica",
     TimersStayOff = "a replica that wakes does not start its timers (no heartbeat, no election)",
     AnyWitnessConfirms = "a follower that has voted in a later term confirms a read of the leader that it has replaced",
+    LocalResponseConfirms = "the heartbeat that a waking leader answers itself confirms a read, so a leader that was replaced serves it",
     OldAnswerConfirms = "a follower's answer to an earlier request confirms a read, so a leader that was replaced serves it",
     PurgeBeforeMoved = "as soon as a compaction has begun, the log is purged as if all that lives had been moved",
     MoveKeepsOldest = "compaction keeps the oldest record of a key in place of the newest",

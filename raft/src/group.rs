@@ -29,7 +29,7 @@ use crate::digests::StateDigest;
 use crate::gate::Gate;
 use crate::published::Published;
 use crate::roles::RoleChanges;
-use crate::settings::QUORUM_CONTACT;
+use crate::settings::{QUORUM_CONTACT, WAKING_LEASE_AGE_MAX};
 use crate::sleep::rules::{LogStatus, Member};
 use crate::sleep::state::SleepState;
 use crate::state_machine::Raft;
@@ -188,7 +188,7 @@ impl Group {
     /// Appends the payloads to the log, in order and after those of earlier calls. The future returns one result per
     /// payload, once it is applied here or lost. Dropping the future does not cancel the proposal.
     ///
-    /// A sleeping or newly elected leader first has to reach a quorum, and appends only when the future is polled. A
+    /// A sleeping or newly elected leader first renews its lease, and appends only when the future is polled. A
     /// caller that needs the order of its calls awaits [`Group::wake`] first. A coordinator whose lease has expired
     /// waits for a quorum in the same way, so it must make one call at a time.
     ///
@@ -277,16 +277,17 @@ impl Group {
         status::has_lease(self.raft())
     }
 
-    /// Wakes a sleeping leader, whose heartbeats wake the followers. Returns once a quorum has confirmed its
-    /// leadership.
+    /// Wakes a sleeping leader, and returns once it has the lease that it needs to propose. That takes no round trip if
+    /// its followers' nodes are alive, so it does not confirm the leadership; [`Group::linearize`] does.
     ///
     /// # Errors
     /// `NotLeader`, or `Closed`.
     pub async fn wake(&self) -> Result<(), ProposeError> {
+        self.sleep_state().grant_local_responses(self.replica());
         self.start_timers();
         // The leader may fall asleep again while it waits for a slow quorum.
         while !self.sleep_state().note_proposal() {
-            self.linearize().await?;
+            await_quorum(self.raft(), LinearizerOption::new(Some(WAKING_LEASE_AGE_MAX), true)).await?;
             self.start_timers();
             self.sleep_state().note_quorum();
         }
@@ -425,18 +426,14 @@ impl Group {
 
     /// openraft's ReadIndex, which sends a round of heartbeats.
     async fn read_index(self) -> Result<u64, ProposeError> {
-        // openraft's default timeout is one lease, which would make a busy machine or a slow disk look like a leader
-        // change.
-        let patient = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(QUORUM_CONTACT);
-        match self.inner.raft.ensure_linearizable(patient).await {
-            Ok(read) => Ok(read.index()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                Err(ProposeError::NotLeader { leader: leader_of(&forward) })
+        let local_responses = &self.sleep_state().local_responses;
+        loop {
+            // A response that the waking leader has given itself proves nothing, so the round is repeated.
+            let before = local_responses.count();
+            let index = await_quorum(self.raft(), LinearizerOption::from(ReadPolicy::ReadIndex)).await?;
+            if local_responses.count() == before || planted::is(Bug::LocalResponseConfirms) {
+                return Ok(index);
             }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                Err(ProposeError::NotLeader { leader: None })
-            }
-            Err(error) => Err(ProposeError::Closed(error.to_string())),
         }
     }
 }
@@ -445,6 +442,23 @@ impl Group {
 pub fn send_commit_notices(group: &Group, node: NodeId) {
     let term = group.inner.status.borrow().term;
     group.published().commit_notices.enable(node, term);
+}
+
+/// Waits until a quorum has responded as recently as `option` requires, and the commit index is applied. Returns it.
+async fn await_quorum(raft: &Raft, option: LinearizerOption) -> Result<u64, ProposeError> {
+    // openraft's default timeout is one lease, which would make a busy machine or a slow disk look like a leader
+    // change.
+    let patient = option.with_wait_timeout(QUORUM_CONTACT);
+    match raft.ensure_linearizable(patient).await {
+        Ok(read) => Ok(read.index()),
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
+            Err(ProposeError::NotLeader { leader: leader_of(&forward) })
+        }
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+            Err(ProposeError::NotLeader { leader: None })
+        }
+        Err(error) => Err(ProposeError::Closed(error.to_string())),
+    }
 }
 
 fn refused(count: usize, error: ProposeError) -> BoxFuture<'static, Vec<Result<Proposed, ProposeError>>> {

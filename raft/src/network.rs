@@ -238,6 +238,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
+        if self.appends == Lane::Control && self.sleep_state.local_responses.take(self.to.node()) {
+            let responses = input.map(|heartbeat| -> AppendResult { Ok(Ok(heartbeat.prev_log_id)) });
+            return futures::future::ready(Ok(responses.boxed())).boxed();
+        }
+
         // Every node serves metadata from its own replica, so the controller's followers learn of each commit at once.
         let is_controller = self.group == GroupId::CONTROLLER;
         let published = self.published.clone();

@@ -20,6 +20,8 @@ const HEARTBEAT_MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// openraft sends a follower one heartbeat at a time, and waits for the response without a limit. With this timeout,
 /// the heartbeat after a lost one still renews the lease. It is also the longest round trip at which a group works.
 pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(390);
+/// A waking leader proposes once its lease is at most this old.
+pub(crate) const WAKING_LEASE_AGE_MAX: Duration = Duration::from_millis(400);
 /// Deadline of the requests that are sent outside openraft.
 pub(crate) const RPC_DEADLINE: Duration = Duration::from_secs(2);
 /// Deadline of a small append, longer than a connection may stay silent. A follower on a live connection is only slow,

@@ -160,6 +160,8 @@ impl Group {
     }
 
     async fn wake_for_change(&self) -> Result<(), Error> {
+        // Starting the timers first makes `wake` wait for the followers' own responses.
+        self.start_timers();
         match self.wake().await {
             Err(ProposeError::NotLeader { leader }) => Err(Error::NotLeader { leader }),
             Err(ProposeError::Closed(reason)) => Err(self.stopped(reason)),

@@ -11,6 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::lease::LocalResponses;
 use super::rules::{self, ClusterView, SleepAgreement, Watched};
 use crate::state_machine::Raft;
 use crate::types::Position;
@@ -48,6 +49,7 @@ pub(crate) struct SleepState {
     inner: Mutex<Inner>,
     /// Notified when the replica falls asleep or wakes.
     pub(crate) changed: Notify,
+    pub(crate) local_responses: LocalResponses,
 }
 
 #[derive(Default)]
@@ -59,7 +61,7 @@ struct Inner {
     used: bool,
     /// The time of the last proposal.
     proposed_at: Option<Instant>,
-    /// The leader has slept or is new, so it has no lease: it needs a round of heartbeats before it can propose.
+    /// The leader has slept or is new, so it has to renew its lease before it can propose.
     stale: bool,
     woken: Option<Instant>,
     /// The last entry that has arrived from a leader.
@@ -119,7 +121,13 @@ impl SleepState {
     /// Starts awake.
     pub(crate) fn new(group: GroupId, needs_check: Arc<NeedsCheck>) -> Self {
         needs_check.insert(group);
-        Self { group, needs_check, inner: Mutex::default(), changed: Notify::new() }
+        Self {
+            group,
+            needs_check,
+            inner: Mutex::default(),
+            changed: Notify::new(),
+            local_responses: LocalResponses::default(),
+        }
     }
 
     pub(crate) fn is_awake(&self) -> bool {
@@ -151,6 +159,16 @@ impl SleepState {
     /// When the replica last woke.
     pub(crate) fn woken(&self) -> Option<Instant> {
         self.inner.lock().woken
+    }
+
+    /// Lets a sleeping leader renew its lease locally, unless the heartbeats between nodes have shown a change.
+    pub(crate) fn grant_local_responses(&self, me: ReplicaId) {
+        if let State::Asleep(sleep) = &self.inner.lock().state
+            && sleep.agreement.leader == me
+            && sleep.changed_at.is_none()
+        {
+            self.local_responses.grant(&sleep.watched);
+        }
     }
 
     /// Starts the timers. Returns false if the replica was awake already.

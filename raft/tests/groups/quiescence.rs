@@ -53,6 +53,31 @@ async fn a_write_wakes_and_a_linearizable_read_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_write_after_sleep_takes_one_round_trip() {
+    let (cluster, leader) = sleeping().await;
+    cluster.net.lock().unwrap().latency = Duration::from_millis(50);
+    let begun = tokio::time::Instant::now();
+    wake_and_write(&cluster, leader, "two").await.unwrap();
+    assert_eq!(begun.elapsed().as_millis() / 100, 1);
+    cluster.converge().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_wakes_without_a_quorum_confirms_no_read_and_no_write() {
+    let (cluster, leader) = sleeping().await;
+    cluster.isolate(leader);
+    let group = cluster.group(leader);
+
+    let (during, woken) = tokio::join!(group.linearize(), async {
+        group.wake().await.expect("the lease is renewed locally");
+        tokio::join!(group.linearize(), write(&group, "lost"))
+    });
+    let (after, written) = woken;
+    assert!(during.is_err() && after.is_err() && written.is_err(), "{during:?} {after:?} {written:?}");
+    assert!(!group.status_now().leads());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_group_reads_wakes_sleeps_and_changes_its_leader_with_round_trips_of_300_ms() {
     let (cluster, leader) = sleeping().await;
     cluster.net.lock().unwrap().latency = Duration::from_millis(150);

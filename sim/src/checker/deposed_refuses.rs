@@ -73,7 +73,9 @@ fn leaders_by_group(views: &[View]) -> BTreeMap<GroupId, BTreeMap<u64, (&View, G
 
 /// The replica may be elected again, and then knows of the `committed` entry.
 async fn read(deposed: Group, witness: Option<Witness>, committed: u64) -> Option<String> {
-    let (by_heartbeats, by_witness) = futures::future::join(deposed.linearize(), confirm_read(&deposed, witness)).await;
+    // A write may wake a sleeping leader during the reads.
+    let (by_heartbeats, by_witness, _woken) =
+        futures::future::join3(deposed.linearize(), confirm_read(&deposed, witness), deposed.wake()).await;
     let index = [by_heartbeats, by_witness].into_iter().flatten().find(|index| *index < committed)?;
     Some(format!(
         "{} confirms a read of group {} at {index}, and {committed} was committed",

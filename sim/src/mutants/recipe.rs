@@ -23,6 +23,7 @@ const USUAL_EVERY: usize = 4;
 
 const ISOLATION: Lane = &["a node is isolated"];
 const DEPOSALS: Lane = &["a node is isolated", "a node is not heard", "a node is paused"];
+const PAUSES: Lane = &["a node is paused"];
 const SILENCES: Lane = &["a node does not hear", "a node is isolated", "a link is slow and lossy"];
 const LAGS: Lane = &["a link is slow and lossy", "two nodes lose each other", "a disk is slow"];
 const LASTING_CUT: Lane = &["one link stays cut"];
@@ -163,6 +164,7 @@ fn of_cluster(bug: Bug) -> Option<Recipe> {
         DeathUnnoticed => Recipe::new(&[Table, Admins], &[DEATHS]),
         TimersStayOff => Recipe::new(&[Log], &[LOST_ANSWERS, DEPOSALS]),
         OldAnswerConfirms | AnyWitnessConfirms => Recipe::new(&[Redis, Deposed], &[]),
+        LocalResponseConfirms => Recipe::new(&[Log, Redis, Deposed], &[PAUSES]),
         SnapshotWithoutProducers => Recipe::new(&[Log], &[MOVES]),
         CheckpointForgetsMoves | WipedBeforeFinished | ReplicaIdReused => Recipe::new(&[Table], &[MOVES]),
         ChangeForgotten => Recipe::new(&[Table], &[MOVES, DEATHS, SLOW_DISKS]),
