@@ -35,6 +35,7 @@ pub mod messages;
 mod opening;
 mod proof;
 pub mod refusal;
+mod round_trips;
 #[cfg(test)]
 mod tests;
 
@@ -63,6 +64,7 @@ use hello::Hello;
 use link::{Failure, Link};
 use listener::Services;
 use messages::{BootstrapRequest, BootstrapResponse};
+use round_trips::RoundTrips;
 
 /// How long a bootstrap request waits for its answer: a join includes a controller commit.
 const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(5);
@@ -85,6 +87,7 @@ pub struct Peers {
     links: Mutex<BTreeMap<NodeId, Arc<Pair>>>,
     /// Set by the first heartbeat. Until then nothing has checked this machine's clock.
     heard: Arc<SetOnce<()>>,
+    pub(crate) round_trips: RoundTrips,
 }
 
 struct Pair {
@@ -107,6 +110,7 @@ impl Peers {
             own_services: OnceLock::new(),
             links: Mutex::default(),
             heard: Arc::new(SetOnce::new()),
+            round_trips: RoundTrips::default(),
         }
     }
 

@@ -296,7 +296,7 @@ impl Partition {
         }
     }
 
-    /// Wakes a sleeping group if appends are queued. They stay queued until a quorum has answered.
+    /// Wakes a sleeping group if appends are queued. They stay queued until the leader has a lease.
     fn wake(&self, myself: &ActorRef<Message>, state: &mut State) {
         if self.inbox.is_empty() || std::mem::replace(&mut state.waking, true) {
             return;
@@ -352,6 +352,12 @@ impl Partition {
             sleep_until(time).await;
             let _stopping = actor.cast(Message::Lingered);
         }));
+    }
+
+    /// The part of a commit's time that the network takes.
+    fn round_trip(&self, local: &LocalPartition) -> Duration {
+        let status = local.raft().status();
+        self.context.peers.round_trips.of_quorum(&status.borrow().voters)
     }
 
     fn compress(&self, payloads: &mut [Payload], state: &mut State) {
@@ -428,6 +434,7 @@ impl Partition {
             self.compress(&mut payloads, state);
             let decided = self.propose_until_replaced(&state.local, role.term, payloads);
             state.linger.proposed(bytes);
+            state.linger.pipeline(self.round_trip(&state.local), Instant::now());
 
             let actor = myself.clone();
             let metrics = self.context.metrics.clone();

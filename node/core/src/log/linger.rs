@@ -2,6 +2,9 @@
 //! While a proposal is in flight, small appends wait. After the commit, pipelining clients send their next requests at
 //! once, so the bytes that were in flight or queued (the burst) soon queue up again and can share one entry.
 //! If the burst does not arrive, waiting backs off exponentially.
+//!
+//! Between distant nodes, waiting for a commit costs a round trip while the processors are idle. Proposals are
+//! therefore pipelined while the network takes at least half of a commit's time (ADR 060).
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -15,6 +18,11 @@ const STRAGGLERS: usize = 16;
 const BACKOFF_STEP: u32 = 2;
 /// The limit of `backoff`.
 const BACKOFF_MAX: u32 = 10;
+/// The shortest interval between pipelined proposals, which is the resolution of timers. Shorter round trips are not
+/// pipelined.
+const PIPELINE_INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// Small appends wait while this many proposals are in flight. Raft sends a follower as many requests at a time.
+const PIPELINE_DEPTH: u32 = 16;
 
 /// Which bursts are worth a wait, and how long a one.
 pub struct LingerLimits {
@@ -35,7 +43,7 @@ impl LingerLimits {
 /// The proposals in flight for one log, and the burst that is expected.
 pub struct Linger {
     limits: LingerLimits,
-    proposals: usize,
+    proposals: u32,
     /// Bytes proposed and not decided.
     in_flight: usize,
     /// Bytes that were in flight or queued at the last decision.
@@ -46,11 +54,25 @@ pub struct Linger {
     backoff: u32,
     /// How many more proposals skip the wait.
     skips: u32,
+    /// How long the last decided proposal took.
+    took: Duration,
+    /// When small appends may follow the proposals in flight.
+    pipeline_at: Option<Instant>,
 }
 
 impl Linger {
     pub fn new(limits: LingerLimits) -> Self {
-        Self { limits, proposals: 0, in_flight: 0, burst: 0, until: None, backoff: 0, skips: 0 }
+        Self {
+            limits,
+            proposals: 0,
+            in_flight: 0,
+            burst: 0,
+            until: None,
+            backoff: 0,
+            skips: 0,
+            took: Duration::ZERO,
+            pipeline_at: None,
+        }
     }
 
     /// How many bytes must be queued at `now` for a proposal; at least one.
@@ -59,13 +81,18 @@ impl Linger {
         match self.proposals {
             0 if self.until.is_some_and(|until| now < until) => worth,
             0 => 1,
+            _ if self.until().is_some_and(|until| now >= until) => 1,
             _ => worth.max(FULL_ENTRY_BYTES),
         }
     }
 
     /// When the queued appends must be proposed, however few they are.
     pub fn until(&self) -> Option<Instant> {
-        self.until
+        match self.proposals {
+            0 => self.until,
+            1..PIPELINE_DEPTH => self.pipeline_at,
+            _ => None,
+        }
     }
 
     /// Records a proposal.
@@ -81,10 +108,27 @@ impl Linger {
         }
         self.proposals += 1;
         self.in_flight += bytes;
+        self.pipeline_at = None;
+    }
+
+    /// Lets small appends follow the proposal made at `now` before it is decided, if that is worth further entries.
+    /// `round_trip` is the time that a proposal spends in the network. Call it after [`Linger::proposed`].
+    pub fn pipeline(&mut self, round_trip: Duration, now: Instant) {
+        if round_trip < PIPELINE_INTERVAL_MIN || self.took > 2 * round_trip {
+            return;
+        }
+
+        // The intervals grow with the depth and add up to one round trip, so a burst cannot use up the pipeline.
+        let interval = round_trip * self.proposals / (PIPELINE_DEPTH * PIPELINE_DEPTH / 2);
+        // Over a short distance, a large burst is faster in one entry than in pieces.
+        let expects_burst = self.waits() && self.burst >= *LingerLimits::LEADER.burst_bytes.start();
+        let shortest = if expects_burst { LingerLimits::LEADER.wait_max } else { PIPELINE_INTERVAL_MIN };
+        self.pipeline_at = Some(now + interval.max(shortest));
     }
 
     /// Records that a proposal of `bytes` was decided after `took`, with `waiting` bytes queued.
     pub fn decided(&mut self, bytes: usize, took: Duration, waiting: usize, now: Instant) {
+        self.took = took;
         self.burst = self.in_flight + waiting;
         self.in_flight = self.in_flight.saturating_sub(bytes);
         self.proposals = self.proposals.saturating_sub(1);
@@ -151,6 +195,38 @@ mod tests {
             linger.decided(BURST, TOOK, 0, now);
         }
         assert!(linger.skips == 0 && linger.until().is_some(), "the burst comes again, and is waited for again");
+    }
+
+    #[test]
+    fn proposals_are_pipelined_only_while_the_network_takes_half_of_a_commit() {
+        let now = Instant::now();
+        for (round_trip_us, took_us, wanted) in
+            [(2_000, 3_000, 1), (50_000, 60_000, 1), (2_000, 5_000, FULL_ENTRY_BYTES), (400, 600, FULL_ENTRY_BYTES)]
+        {
+            let mut linger = Linger::new(LingerLimits::LEADER);
+            linger.proposed(800);
+            linger.decided(800, Duration::from_micros(took_us), 0, now);
+            linger.proposed(800);
+            linger.pipeline(Duration::from_micros(round_trip_us), now);
+            assert_eq!(linger.wanted(now), FULL_ENTRY_BYTES, "appends that arrive together share an entry");
+            assert_eq!(linger.wanted(now + PIPELINE_INTERVAL_MIN), wanted, "{took_us} us");
+        }
+    }
+
+    #[test]
+    fn a_full_pipeline_is_spread_over_the_round_trip() {
+        let round_trip = Duration::from_millis(128);
+        let start = Instant::now();
+        let mut now = start;
+        let mut linger = Linger::new(LingerLimits::LEADER);
+        loop {
+            linger.proposed(800);
+            linger.pipeline(round_trip, now);
+            let Some(next) = linger.until() else { break };
+            assert!(next - now <= round_trip / 8);
+            now = next;
+        }
+        assert_eq!((linger.proposals, now - start), (PIPELINE_DEPTH, Duration::from_millis(120)));
     }
 
     #[test]

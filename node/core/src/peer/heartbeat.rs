@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use model::NodeId;
 use tokio::time::MissedTickBehavior;
 
@@ -12,6 +14,7 @@ use super::Peers;
 use super::clock::SharedClock;
 use super::frame::{Frame, Kind, Service};
 use super::messages::{Heartbeat, Outlook};
+use super::round_trips::ping;
 use crate::router::{Leads, Router};
 use crate::seams::formats::NAMED;
 
@@ -43,8 +46,15 @@ pub async fn run(
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut last_sent: BTreeMap<NodeId, LastSent> = BTreeMap::new();
+    let mut pings = FuturesUnordered::new();
     for beat in 0_u64.. {
-        ticks.tick().await;
+        loop {
+            tokio::select! {
+                biased;
+                Some(()) = pings.next() => {}
+                _ = ticks.tick() => break,
+            }
+        }
         router.tick();
         router.check_links();
         let time = clock.report();
@@ -63,6 +73,7 @@ pub async fn run(
             heartbeat.hears = router.hears(node);
             let news = News { heartbeat: &heartbeat, outlook: &outlook, leads: &leads };
             peers.beat(node, last_sent.entry(node).or_default(), news, beat % REPEAT_BEATS == 0);
+            pings.push(ping(&peers, node));
         }
     }
 }

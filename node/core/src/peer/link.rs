@@ -174,7 +174,7 @@ impl Link {
 
     /// Queues a request at once and returns a future for its response. Dropping the future cancels a request that has
     /// not been sent yet.
-    pub fn request(&self, mut frame: Frame) -> impl Future<Output = Result<Frame, Failure>> + Send + 'static {
+    pub fn request(&self, mut frame: Frame) -> impl Future<Output = Result<Frame, Failure>> + Send + use<> {
         let id = self.state.next_id.fetch_add(1, Ordering::Relaxed);
         frame.id = id;
         let (sender, receiver) = oneshot::channel();
