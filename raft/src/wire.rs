@@ -199,8 +199,8 @@ pub(crate) fn append(
 /// How many bytes longer the entries of a request are after decompression. The receiver adds them to the memory that it
 /// reserves for the request.
 pub fn compression_saved_bytes(head: &Bytes, body: &[Bytes]) -> usize {
-    // `append` starts a slice for each entry, so most requests need not be decoded.
-    if body.iter().all(|slice| compression::saved_bytes(slice) == 0) {
+    // `append` starts a slice for each entry, so a request need not be decoded unless the transport has joined them.
+    if body.len() != 1 && body.iter().all(|slice| compression::saved_bytes(slice) == 0) {
         return 0;
     }
     let frame = Frame { head: head.clone(), body: body.to_vec() };

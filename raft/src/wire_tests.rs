@@ -92,6 +92,8 @@ fn a_compressed_entry_is_sent_as_stored_and_counts_with_its_uncompressed_size() 
     assert_eq!(body.last(), Some(&compressed));
     let frame = Request { from: replica(2), to: replica(1), call: Call::Append(head.clone()) }.to_frame(body);
     assert_eq!(compression_saved_bytes(&frame.head, &frame.body), payload.len() - compressed.len());
+    let joined = [Bytes::from(frame.body.concat())];
+    assert_eq!(compression_saved_bytes(&frame.head, &joined), payload.len() - compressed.len());
     let received = head.into_raft(frame.joined()).unwrap().entries.remove(2);
     assert_eq!(to_payload(received.payload), payload);
 }

@@ -4,6 +4,7 @@
 //! every length is checked against the frame's length, and that against a limit, before anything is allocated.
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -20,6 +21,11 @@ const STALL_MAX: Duration = Duration::from_secs(10);
 const FIXED_BYTES: usize = 22;
 /// Parts up to this size are joined. One write takes 64 slices, so a page of small batches would need many writes.
 const COPIED_BYTES_MAX: usize = 1 << 10;
+/// A reader allocates at most this much before the bytes arrive. A frame with one full entry fits.
+const PREALLOCATED_BYTES_MAX: usize = 2 << 20;
+/// A Raft frame of this size is decoded with its body in one part, which saves the follower a copy. The tail cache then
+/// keeps the frame's whole buffer, too much of which would be the head of a smaller frame or unused in a larger one.
+const JOINED_BYTES: RangeInclusive<usize> = 4 << 10..=PREALLOCATED_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -118,6 +124,7 @@ impl Frame {
         if bytes.len() < FIXED_BYTES {
             return Err(bad("frame is too short"));
         }
+        let frame_bytes = bytes.len();
         let kind = kind(bytes.get_u8())?;
         let service = service(bytes.get_u8())?;
         let id = bytes.get_u64_le();
@@ -133,7 +140,11 @@ impl Frame {
             return Err(bad("frame parts do not add up to its length"));
         }
         let head = bytes.split_to(head);
-        let body = lengths.into_iter().map(|length| bytes.split_to(length)).collect();
+        let body = if service == Service::Raft && parts > 1 && JOINED_BYTES.contains(&frame_bytes) {
+            vec![bytes]
+        } else {
+            lengths.into_iter().map(|length| bytes.split_to(length)).collect()
+        };
         Ok(Self { kind, service, id, group, head, body })
     }
 }
@@ -181,7 +192,7 @@ pub async fn read_length(io: &mut (impl AsyncRead + Unpin), max: usize) -> io::R
 /// The connection or [`Frame::decode`] fails. `TimedOut` if nothing arrives for `STALL_MAX`, since the reader holds
 /// budget that other connections wait for.
 pub async fn read_rest(io: &mut (impl AsyncRead + Unpin), length: usize) -> io::Result<Frame> {
-    let mut bytes = BytesMut::with_capacity(length.min(1 << 20));
+    let mut bytes = BytesMut::with_capacity(length.min(PREALLOCATED_BYTES_MAX));
     let mut limited = io.take(length as u64);
     while bytes.len() < length {
         bytes.reserve((length - bytes.len()).min(1 << 20));
@@ -281,6 +292,15 @@ mod tests {
         let slices = sample(body.clone()).encode();
         assert_eq!(slices.len(), 4);
         assert_eq!(Frame::decode(Bytes::from(slices.concat()).slice(4..)).unwrap().body, body);
+    }
+
+    #[test]
+    fn the_entries_of_a_raft_frame_are_joined_without_a_copy() {
+        let body = vec![Bytes::from_static(b"entry"), Bytes::from(vec![7; 16 << 10])];
+        let encoded = Bytes::from(Frame { service: Service::Raft, ..sample(body.clone()) }.encode().concat());
+        let decoded = Frame::decode(encoded.slice(4..)).unwrap().body;
+        assert_eq!(decoded, [Bytes::from(body.concat())]);
+        assert_eq!(decoded[0].as_ptr_range().end, encoded.as_ptr_range().end);
     }
 
     #[tokio::test]
