@@ -69,6 +69,7 @@ pub mod queue_hung;
 pub mod queue_keeps;
 pub mod queue_one_consumer;
 pub mod queue_order;
+pub mod queue_publish_order;
 pub mod queue_renewed;
 pub mod queue_settled;
 pub mod queue_times;
@@ -151,6 +152,7 @@ pub const ALL: &[Checker] = &[
     ("S10 CountsKnown", queue_counts::check),
     ("S10 OneConsumer", queue_one_consumer::check),
     ("S10 OrderKept", queue_order::check),
+    ("S10 PublishOrderKept", queue_publish_order::check),
     ("S10 NotEarly", queue_times::check),
     ("S12 ProducedOnce", produced_once::check),
     ("S14 MetadataLinearizable", metadata_linearizable::check),

@@ -2,6 +2,7 @@
 //! Owns the tables of local partitions and of peers' heartbeats. Actors fill them and the rooms read them.
 //! Invariant: reading never waits. Never starts or stops anything.
 pub mod budget;
+mod chain;
 mod hints;
 pub mod inbox;
 pub mod lag;
@@ -24,6 +25,7 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 pub use budget::AppendBudget;
+pub use chain::{AppendChain, ChainGuard};
 pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
 pub use liveness::{Liveness, PeerState};

@@ -1,6 +1,6 @@
 //! What the probes of single rules of queues saw, for their checkers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The `x-max-length-bytes` of the probed queues.
@@ -69,4 +69,8 @@ pub struct Probes {
     /// Messages without a confirm whose channel was then closed in order, and those that a consumer got.
     pub closed_over: BTreeSet<usize>,
     pub arrived: BTreeSet<usize>,
+    /// The bursts of pipelined publishes that were confirmed completely.
+    pub confirmed_bursts: BTreeSet<u64>,
+    /// For each burst, the positions of its messages in the order in which a consumer got them.
+    pub bursts_read: BTreeMap<u64, Vec<u64>>,
 }

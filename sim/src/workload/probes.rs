@@ -4,6 +4,7 @@ mod bounded;
 mod expiring;
 mod hung;
 pub mod ordered;
+mod pipelined;
 mod single;
 mod unconfirmed;
 
@@ -58,6 +59,7 @@ pub async fn spawn(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, task
     tasks.spawn_local(hung::run(probe()));
     tasks.spawn_local(unconfirmed::run(probe()));
     tasks.spawn_local(expiring::run(probe()));
+    tasks.spawn_local(pipelined::run(probe()));
 }
 
 pub async fn confirming(node: u32) -> anyhow::Result<Connection> {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::base::Context;
 use crate::base::compression::codec_of;
 use crate::groups::coordinator::Coordinator;
-use crate::log::entries::{answer, pack, time_for};
+use crate::log::entries::{answer, pack, refuse_overtaking, time_for};
 use crate::log::linger::{Linger, LingerLimits};
 use crate::log::retention;
 use crate::router::partition::Placement;
@@ -425,6 +425,10 @@ impl Partition {
                 for job in jobs {
                     let _gone = job.reply.send(Err(Refused::NotLeader(role.leader)));
                 }
+                continue;
+            }
+            let jobs = refuse_overtaking(jobs);
+            if jobs.is_empty() {
                 continue;
             }
 

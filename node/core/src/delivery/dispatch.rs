@@ -51,6 +51,7 @@ impl Dispatcher {
     fn components_for(&self, group: GroupId, request: &Request) -> Option<Arc<LogComponents>> {
         let needs_queue = match request {
             Request::Stream(_) | Request::Append(_) | Request::Load => false,
+            Request::Pipelined(_, options) => options.iter().all(|(_, id)| id.is_none()),
             Request::Letters(letters) => letters.iter().any(|letter| letter.source.queue == super::CURSOR),
             _ => true,
         };
@@ -92,11 +93,19 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
     match request {
         Request::Publish(options) => {
             let unidentified = options.into_iter().map(|options| (options, None));
-            bare(log.publish(unidentified, Vec::new(), parts).map(Response::published))
+            bare(log.publish(unidentified, parts, None).outcomes.map(Response::published))
         }
         Request::Append(options) => {
-            let floors = sync_state::from_parts(parts.get(options.len()..).unwrap_or_default()).unwrap_or_default();
-            bare(log.publish(options, floors, parts).map(Response::Appended))
+            bare(log.publish(options.into_iter(), parts, None).outcomes.map(Response::Appended))
+        }
+        Request::Pipelined(sequence, options) => {
+            let pipelines = &log.queue_loop.pipelines;
+            let Some(chain) = pipelines.admit(from, sequence) else { return bare(ready(Response::NotHere)) };
+            let appending = log.clone().publish(options.into_iter(), parts, Some(&chain));
+            if appending.is_submitted {
+                pipelines.submitted(from, sequence.number, chain);
+            }
+            bare(appending.outcomes.map(Response::Appended))
         }
         Request::Letters(letters) => bare(log.append_dead_letters(&letters, parts).map(Response::published)),
         Request::Stream(call) => Box::pin(async move { serve_stream(&components, call).await }),

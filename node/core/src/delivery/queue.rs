@@ -11,7 +11,8 @@
 //!
 //! # Flow
 //! 1. `queues::publication` checks and routes a message. `gateway.rs` hands it to the link of each target queue, and
-//!    `gateway/link.rs` sends it to the leader as an `rpc::queues::Request`.
+//!    `gateway/link.rs` sends it to the leader as an `rpc::queues::Request`. Several requests can be in flight, and
+//!    `pipelines.rs` keeps them in order.
 //! 2. `leader/append.rs` appends the message as a record. The publisher's confirm follows the commit.
 //! 3. The loop in `leader.rs` picks a consumer with free credit (`leader/deliver.rs`), and pushes the message to that
 //!    consumer's gateway (`leader/push.rs`).
@@ -47,6 +48,7 @@ pub(super) mod gateway;
 pub(super) mod handle;
 pub(super) mod leader;
 pub(super) mod now;
+pub(super) mod pipelines;
 pub(crate) mod quota;
 pub(super) mod responses;
 pub(super) mod sync_state;

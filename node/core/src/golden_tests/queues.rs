@@ -13,7 +13,7 @@ use super::{Golden, check, variants};
 use crate::rpc::mirrors::MirrorStatus;
 use crate::rpc::queues::{
     Attachment, ConsumerRefused, ConsumerState, DeadLetter, Deaths, Hold, Item, PeekState, Peeked, PublishOptions,
-    QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
+    PublishSequence, QueueCounts, QueueStats, QueueTraffic, Request, Response, SeekTo, Settled, Unpublished,
 };
 use crate::rpc::streams::{Call, CallError, Outcome};
 
@@ -82,6 +82,7 @@ fn requests() {
             Stream: Request::Stream(Call::Describe);
             Load: Request::Load;
             Mirror: Request::Mirror;
+            Pipelined: Request::Pipelined(PublishSequence { number: 8, after: Some(7) }, vec![(OPTIONS, None)]);
         });
         variants!(golden, SeekTo {
             Start: SeekTo::Start;

@@ -20,7 +20,7 @@ use wire::kafka::batch::Marker;
 use super::{AppendRequest, AppendResult, Log};
 use crate::base::trace::TracedOperation;
 use crate::base::{Error, Leader, PartitionRef};
-use crate::router::{AppendJob, Committed, LocalPartition, Refused};
+use crate::router::{AppendChain, AppendJob, ChainGuard, Committed, LocalPartition, Refused};
 
 type Outcome = oneshot::Receiver<Result<Committed, Refused>>;
 
@@ -54,7 +54,7 @@ impl Log {
         if request.begin.is_some() {
             check_aborted_count(&local, &request.batches)?;
         }
-        let outcome = self.enqueue(&local, request.batches, request.begin.map(Step::Begin).map(note_of))?;
+        let outcome = self.enqueue(&local, request.batches, request.begin.map(Step::Begin).map(note_of), None)?;
 
         // The timeout starts with this call, not with the first poll.
         let enqueued_at = Instant::now();
@@ -111,7 +111,8 @@ impl Log {
         let admission = self.budget.admit_anyway(bytes);
         let note = Some(note_of(Step::End(end)));
         let (reply, outcome) = oneshot::channel();
-        local.inbox().push(AppendJob { batches: vec![marker], note, stamp: false, bytes, admission, reply });
+        let chain = ChainGuard::default();
+        local.inbox().push(AppendJob { batches: vec![marker], note, stamp: false, bytes, admission, chain, reply });
         Ok(outcome)
     }
 
@@ -135,6 +136,7 @@ impl Log {
         local: &LocalPartition,
         batches: Vec<Bytes>,
         note: Option<MessageMeta>,
+        chain: Option<AppendChain>,
     ) -> Result<Outcome, Error> {
         if let Some(why) = self.lacks_space(local) {
             return Err(Error::Unavailable(why.to_owned()));
@@ -154,7 +156,8 @@ impl Log {
         self.metrics.storage.append_bytes_queued.set(i64::try_from(queued).unwrap_or(i64::MAX));
 
         let (reply, outcome) = oneshot::channel();
-        local.inbox().push(AppendJob { batches, note, stamp, bytes, admission, reply });
+        let chain = ChainGuard::new(chain);
+        local.inbox().push(AppendJob { batches, note, stamp, bytes, admission, chain, reply });
         Ok(outcome)
     }
 

@@ -78,6 +78,14 @@ pub fn time_for(log: &PartitionMachine, now: TimeOfDay) -> TimeOfDay {
     }
 }
 
+/// Refuses the jobs that would overtake a refused job of their chain, and returns the others.
+pub fn refuse_overtaking(mut jobs: Vec<AppendJob>) -> Vec<AppendJob> {
+    for job in jobs.extract_if(.., |job| job.chain.is_broken()) {
+        let _gone = job.reply.send(Err(Refused::Busy));
+    }
+    jobs
+}
+
 /// Puts jobs into entries. Apply expires by an entry's time, which is therefore the earliest; batches get the latest.
 pub fn pack(jobs: Vec<AppendJob>, now: TimeOfDay) -> Vec<(Payload, Packed)> {
     let mut entries = Vec::new();
@@ -121,6 +129,9 @@ pub fn answer(jobs: Packed, outcome: Result<Proposed, ProposeError>) {
         let own = replies.as_ref().map(|replies| replies.get(next..next + batches).unwrap_or_default());
         next += batches;
         let outcome = own.map_err(Refused::clone).and_then(|own| verdict(own, stamped_ms));
+        if replies.is_ok() {
+            job.chain.committed();
+        }
         let _gone = job.reply.send(outcome);
     }
 }
@@ -156,7 +167,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::router::AppendBudget;
+    use crate::router::{AppendBudget, AppendChain, ChainGuard};
 
     const NOW: TimeOfDay = TimeOfDay { earliest_ms: 5, latest_ms: 9 };
 
@@ -167,7 +178,10 @@ mod tests {
         let admission = AppendBudget::new(1 << 20).admit(1).unwrap();
         let bytes = batches * bytes_each;
         let batches = vec![Bytes::from(vec![7; bytes_each]); batches];
-        (AppendJob { batches, note: None, stamp: false, bytes, admission, reply }, outcome)
+        (
+            AppendJob { batches, note: None, stamp: false, bytes, admission, chain: ChainGuard::default(), reply },
+            outcome,
+        )
     }
 
     fn proposed(replies: Vec<AppendReply>) -> Result<Proposed, ProposeError> {
@@ -231,6 +245,17 @@ mod tests {
         assert_eq!(first_outcome.try_recv(), committed(3, true));
         assert_eq!(second_outcome.try_recv(), committed(10, false));
         assert_eq!(third_outcome.try_recv(), Ok(Err(Refused::Rejected(refused))));
+    }
+
+    #[test]
+    fn a_job_is_refused_after_an_earlier_job_of_its_chain() {
+        for (outcome, left) in [(proposed(vec![AppendReply::Ok { base_offset: 0 }]), 2), (Err(ProposeError::Busy), 1)] {
+            let chain = AppendChain::default();
+            let chained = || AppendJob { chain: ChainGuard::new(Some(chain.clone())), ..job(1, 10).0 };
+            let waiting = vec![chained(), job(1, 10).0];
+            answer(pack(vec![chained()], NOW).remove(0).1, outcome);
+            assert_eq!(refuse_overtaking(waiting).len(), left);
+        }
     }
 
     #[test]

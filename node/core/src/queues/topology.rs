@@ -12,6 +12,7 @@ mod values;
 
 use std::sync::Arc;
 
+use futures::future::{OptionFuture, try_join};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use model::controller::security::{Authorization, Resource};
 use model::controller::topology::{
@@ -158,7 +159,13 @@ impl Queues {
         }
 
         let new = NewQueue { name: name.clone(), spec: spec.clone(), topic, server_named };
-        self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new)).await.map_err(with_remedy)?;
+        // A known queue is counted while the controller decides. A queue that is deleted when unused must be renewed
+        // last: it could expire during the wait, and a rejected declaration must not renew it.
+        let known = self.queue(vhost, &name).filter(|known| wants_counts && !self.is_deleted_when_unused(known));
+        let gateway = self.delivery().queues();
+        let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));
+        let declaring = self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new));
+        let ((), counted) = try_join(declaring, async { Ok(counting.await) }).await.map_err(with_remedy)?;
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
         // Apply does not compare the order, and another declaration may have come first.
@@ -169,7 +176,12 @@ impl Queues {
         if is_new || !(wants_counts || self.is_deleted_when_unused(&queue)) {
             return Ok(Some(DeclaredQueue { queue, counts: Ok(QueueCounts::default()) }));
         }
-        let counts = match self.delivery().queues().renew_queue(&queue).await {
+        let is_same = known.is_some_and(|known| Arc::ptr_eq(&known, &queue));
+        let counts = match counted {
+            Some(counts) if is_same && !self.is_deleted_when_unused(&queue) => counts,
+            _ => gateway.renew_queue(&queue).await,
+        };
+        let counts = match counts {
             Err(ConsumeError::NotFound) if planted::is(Bug::ExpiredQueueDeclared) => Ok(QueueCounts::default()),
             Err(ConsumeError::NotFound) => return Ok(None),
             Err(_) if !self.is_deleted_when_unused(&queue) => Ok(QueueCounts::default()),

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::budget::Admission;
+use super::chain::ChainGuard;
 
 /// One caller's batches.
 pub struct AppendJob {
@@ -25,6 +26,7 @@ pub struct AppendJob {
     pub bytes: usize,
     /// Held until the outcome is known.
     pub admission: Admission,
+    pub chain: ChainGuard,
     pub reply: oneshot::Sender<Result<Committed, Refused>>,
 }
 
@@ -176,7 +178,15 @@ mod tests {
     fn job(bytes: usize) -> AppendJob {
         let admission = AppendBudget::new(1 << 20).admit(bytes).unwrap();
         let batches = vec![Bytes::from(vec![0; bytes])];
-        AppendJob { batches, note: None, stamp: false, bytes, admission, reply: oneshot::channel().0 }
+        AppendJob {
+            batches,
+            note: None,
+            stamp: false,
+            bytes,
+            admission,
+            chain: ChainGuard::default(),
+            reply: oneshot::channel().0,
+        }
     }
 
     #[test]

@@ -84,6 +84,16 @@ pub enum Request {
     /// Any node to leader: one step of a migration. The only frame part is an encoded `mirrors::MirrorStep`. Requires
     /// storage level 6.
     Mirror,
+    /// Gateway to leader: like `Append`, but earlier requests may still be in flight. Requires storage level 6.
+    Pipelined(PublishSequence, Vec<(PublishOptions, Option<WantedId>)>),
+}
+
+/// The position of a publish request among the requests that its gateway has in flight for one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishSequence {
+    pub number: u64,
+    /// The number of the preceding request, unless the gateway already has its response.
+    pub after: Option<u64>,
 }
 
 /// How the queue treats one message. Times are durations, which the leader applies to its own clock.
@@ -310,7 +320,7 @@ pub enum Response {
     NotHere,
     /// Responds to `Reply` if the mailbox is full.
     Full,
-    /// Responds to `Append` with one outcome for each message.
+    /// Responds to `Append` and `Pipelined` with one outcome for each message.
     Appended(Vec<Appended>),
     Stream(Result<Outcome, CallError>),
     Mirror(Box<Report<Result<MirrorStatus, MirrorError>>>),

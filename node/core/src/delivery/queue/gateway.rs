@@ -32,9 +32,13 @@ pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the metadata image may take to reach a live node.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum number of messages that one link has in flight.
+pub(crate) const WINDOW_MESSAGES: usize = 4_096;
+/// The maximum bytes that one link has in flight. The last request may exceed this limit with a single large message.
+pub(crate) const WINDOW_BYTES: usize = 4 << 20;
 
-/// Returns how long a publish request of `bytes` waits for its response. A large message gets time to cross a link of
-/// 1 Mbit/s to the leader and again to a follower. It would otherwise time out and be resent without end.
+/// Returns how long a publish request waits for its response while `bytes` are in flight. They get time to cross a link
+/// of 1 Mbit/s to the leader and again to a follower. They would otherwise time out and be resent without end.
 fn publish_timeout(bytes: usize) -> Duration {
     const ORDINARY_BYTES: usize = 1 << 20;
     const BYTES_PER_SECOND: usize = 64 << 10;

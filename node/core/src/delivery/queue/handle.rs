@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::leader::recent_appends::RecentAppends;
 use super::leader::stats::{LeaderStats, Length, Meter};
+use super::pipelines::Pipelines;
 use super::sync_state::{Ranks, SyncStates};
 use crate::rpc::queues::{Attachment, ConsumerState, Response, Settled};
 use crate::rpc::tools::QueueCursorView;
@@ -24,6 +25,7 @@ pub(crate) struct QueueHandle {
     /// Shared by the appends in flight, and held exclusively while the leader checks what publishes expect of other
     /// subjects.
     pub appending: Arc<tokio::sync::RwLock<()>>,
+    pub pipelines: Pipelines,
     /// The last appends of earlier leaders, by which this leader recognizes a resent publish.
     recent: Mutex<Arc<RecentAppends>>,
     stats: Mutex<LeaderStats>,
@@ -100,6 +102,7 @@ impl QueueHandle {
             commands,
             admitting: tokio::sync::Mutex::default(),
             appending: Arc::default(),
+            pipelines: Pipelines::default(),
             recent: Mutex::default(),
             stats: Mutex::default(),
             meter: Mutex::default(),

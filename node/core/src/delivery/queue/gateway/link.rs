@@ -6,6 +6,7 @@ mod in_flight;
 mod publishes;
 mod subscription;
 mod task;
+mod window;
 
 use std::fmt;
 use std::sync::Arc;

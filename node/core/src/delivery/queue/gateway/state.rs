@@ -27,9 +27,9 @@ use crate::rpc::queues::{Attachment, ConsumerRefused, ConsumerState, Item, Settl
 /// The maximum bytes of publishes that wait on one link.
 const PUBLISH_BYTES_MAX: usize = 64 << 20;
 /// The maximum bytes of one publish request. A larger message is sent alone.
-const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of messages in one publish request.
-const BATCH_MESSAGES: usize = 512;
+pub(super) const BATCH_MESSAGES: usize = 512;
 /// The maximum number of settlements in one request.
 const SETTLED_MAX: usize = 4_096;
 
@@ -45,15 +45,15 @@ pub(super) struct QueuedPublish {
     /// Set if a leader may have appended the message without responding.
     pub(super) doubt: Option<Doubt>,
     /// The lowest offset at which an earlier attempt may have stored the message, which tells the leader how far back
-    /// to search for a duplicate. Set only for a message with an `id`.
+    /// to search for a duplicate.
     pub(super) floor: Option<i64>,
 }
 
 impl QueuedPublish {
     /// Records that a leader may have appended the message at offset `floor` or later. The first floor is kept, because
-    /// it also covers later attempts. Has no effect on a message without an `id`.
+    /// it also covers later attempts.
     pub(super) fn note_floor(&mut self, floor: i64) {
-        self.floor = self.floor.or(self.id.and(Some(floor)));
+        self.floor = self.floor.or(Some(floor));
     }
 }
 
@@ -397,6 +397,10 @@ impl State {
 
     pub(super) fn publish_bytes(&self) -> usize {
         self.publish_bytes
+    }
+
+    pub(super) fn has_full_request(&self) -> bool {
+        self.publishes.len() >= BATCH_MESSAGES || self.publish_bytes >= BATCH_BYTES
     }
 
     pub(super) fn take_publishes(&mut self) -> Vec<QueuedPublish> {

@@ -29,8 +29,9 @@ use super::stats::Length;
 use super::{Command, ServedLog, recent_appends};
 use crate::base::Error;
 use crate::delivery::queue::responses::MAYBE_APPENDED;
+use crate::delivery::queue::sync_state;
 use crate::message::body_sizes;
-use crate::router::{Committed, Refused};
+use crate::router::{AppendChain, Committed, Refused};
 use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
 
 /// The minimum TTL of a delayed message, counted from when it is due. The leader needs this time to wake up and offer
@@ -47,8 +48,17 @@ struct Arrival {
     batch: Bytes,
     letter: Option<DeadLetterMeta>,
     id: Option<WantedId>,
-    /// The lowest offset at which the first copy may be stored, if this is a resent record that requests a stream id.
+    /// The lowest offset at which the first copy may be stored, if this is a resent message.
     floor: Option<i64>,
+    chain: Option<AppendChain>,
+}
+
+/// The appends of one request.
+pub(crate) struct Appending {
+    /// Whether each message is already submitted to the partition or has its final outcome, so that a later request
+    /// cannot overtake it.
+    pub(crate) is_submitted: bool,
+    pub(crate) outcomes: BoxFuture<'static, Vec<Appended>>,
 }
 
 /// Tracks a queue's length against its limit during one round of appends, for a queue that rejects publishes when full.
@@ -189,18 +199,19 @@ impl ServedLog {
 
     /// Appends messages to a queue that this node leads, and yields one outcome per message after the commit.
     ///
-    /// `floors` is empty or has one entry per message: for a resent record, the lowest offset that its first copy may
-    /// have.
+    /// `parts` has one batch per message. A further part may have one entry per message: for a resent message, the
+    /// lowest offset that its first copy may have.
     pub(crate) fn publish(
         self: Arc<Self>,
-        options: impl IntoIterator<Item = (PublishOptions, Option<WantedId>)>,
-        floors: Vec<Option<i64>>,
-        batches: Vec<Bytes>,
-    ) -> BoxFuture<'static, Vec<Appended>> {
-        let mut floors = floors.into_iter();
-        let arrivals = options.into_iter().zip(batches).map(|((options, id), batch)| {
+        options: impl ExactSizeIterator<Item = (PublishOptions, Option<WantedId>)>,
+        parts: Vec<Bytes>,
+        chain: Option<&AppendChain>,
+    ) -> Appending {
+        let floors: Option<Vec<Option<i64>>> = parts.get(options.len()..).and_then(sync_state::from_parts);
+        let mut floors = floors.unwrap_or_default().into_iter();
+        let arrivals = options.zip(parts).map(|((options, id), batch)| {
             let floor = floors.next().flatten();
-            Arrival { options, batch, letter: None, id, floor }
+            Arrival { options, batch, letter: None, id, floor, chain: chain.cloned() }
         });
         self.append_all(arrivals.collect())
     }
@@ -213,26 +224,28 @@ impl ServedLog {
     ) -> BoxFuture<'static, Vec<Appended>> {
         let arrivals = letters.iter().zip(batches).map(|(letter, batch)| {
             let DeadLetter { source, number, lowest, options } = *letter;
-            Arrival { options, batch, letter: Some(DeadLetterMeta { source, number, lowest }), id: None, floor: None }
+            let letter = Some(DeadLetterMeta { source, number, lowest });
+            Arrival { options, batch, letter, id: None, floor: None, chain: None }
         });
-        self.append_all(arrivals.collect())
+        self.append_all(arrivals.collect()).outcomes
     }
 
-    fn append_all(self: Arc<Self>, arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
+    fn append_all(self: Arc<Self>, arrivals: VecDeque<Arrival>) -> Appending {
         if let Some(max) = self.refuses_beyond() {
-            return Box::pin(self.append_within(arrivals, max));
+            return Appending { is_submitted: false, outcomes: Box::pin(self.append_within(arrivals, max)) };
         }
 
-        let appending = expectations::append(self.clone(), arrivals);
-        Box::pin(async move {
-            let outcomes = appending.await;
+        let Appending { is_submitted, outcomes } = expectations::append(self.clone(), arrivals);
+        let outcomes = Box::pin(async move {
+            let outcomes = outcomes.await;
             // The recount returns after the leader loop has processed these messages, so the publisher's next command
             // sees the length limit enforced.
             if Length::max_of(&self.rules()).is_some() {
                 self.queue_loop.ask(Command::Recount).await;
             }
             outcomes
-        })
+        });
+        Appending { is_submitted, outcomes }
     }
 
     /// Appends to a queue that rejects publishes beyond `max`. Each round appends the messages that certainly fit,
@@ -265,8 +278,12 @@ impl ServedLog {
         let mut outcomes = Vec::with_capacity(arrivals.len());
         let mut failed: Option<Unpublished> = None;
         // If a clock is wrong, the first copy of a resent record may be in the part of the tail that the takeover
-        // skipped as too old. Read that part, and make the gateway retry.
-        if appended.is_partial() && arrivals.iter().any(|arrival| arrival.id.is_some()) {
+        // skipped as too old. In a busy log it may be before the tail. Read further, and make the gateway retry.
+        let needs_read = |arrival: &Arrival| {
+            let may_be_older = arrival.floor.is_some_and(|floor| appended.can_extend_to(floor));
+            (appended.is_partial() && arrival.id.is_some()) || (may_be_older && appended.find(&arrival.batch).is_none())
+        };
+        if arrivals.iter().any(needs_read) {
             self.queue_loop.read_tail();
             failed = Some(Unpublished::NotHere);
         }
@@ -285,11 +302,12 @@ impl ServedLog {
             }
 
             // The state machine recognizes a duplicate by its key within the deduplication window. Any other resend
-            // fails if its first copy cannot be ruled out, rather than risk storing a second copy.
+            // to a stream fails if its first copy cannot be ruled out, rather than risk storing a second copy.
             let mut note = self.note(&arrival, now.latest_ms);
             let is_left_to_apply =
                 || !is_strings && note.once.is_some_and(|once| outlasts_resend(once, &arrival.batch, now.latest_ms));
-            if failed.is_none() && arrival.floor.is_some_and(|floor| !appended.covers(floor)) && !is_left_to_apply() {
+            let is_unknown = arrival.id.is_some() && arrival.floor.is_some_and(|floor| !appended.covers(floor));
+            if failed.is_none() && is_unknown && !is_left_to_apply() {
                 outcomes.push(Err(Unpublished::Failed(FIRST_COPY_UNKNOWN.to_owned())));
                 continue;
             }
@@ -300,7 +318,7 @@ impl ServedLog {
                 break;
             }
 
-            let Arrival { options, batch, letter, .. } = arrival;
+            let Arrival { options, batch, letter, chain, .. } = arrival;
             if surplus {
                 note = MessageMeta { once: note.once, letter, surplus, ..MessageMeta::default() };
             }
@@ -308,7 +326,7 @@ impl ServedLog {
             let taken = match &failed {
                 Some(error) => Err(error.clone()),
                 None if is_full => Err(Unpublished::Full),
-                None => self.queue_up(batch, note),
+                None => self.queue_up(batch, note, chain),
             };
             // If this message will be resent, fail the following messages too, so that they do not overtake it.
             failed = taken.as_ref().err().filter(|error| **error != Unpublished::Full || letter.is_some()).cloned();
@@ -317,7 +335,7 @@ impl ServedLog {
         outcomes
     }
 
-    fn queue_up(&self, batch: Bytes, note: MessageMeta) -> Result<Taken, Unpublished> {
+    fn queue_up(&self, batch: Bytes, note: MessageMeta, chain: Option<AppendChain>) -> Result<Taken, Unpublished> {
         if !self.is_open() {
             return Err(Unpublished::NotHere);
         }
@@ -326,7 +344,7 @@ impl ServedLog {
         let surplus = note.surplus;
         let marked = recent_appends::is_marked(&batch);
         let note = (note != MessageMeta::default()).then_some(note);
-        match self.context.node_logs().enqueue(&self.local, vec![batch], note) {
+        match self.context.node_logs().enqueue(&self.local, vec![batch], note, chain) {
             Ok(outcome) => Ok(Taken::Queued { outcome, bytes, surplus, marked }),
             Err(Error::Busy | Error::UnknownPartition) => Err(Unpublished::NotHere),
             Err(Error::Rejected(AppendError::Id(refusal))) => Err(Unpublished::Id(refusal)),

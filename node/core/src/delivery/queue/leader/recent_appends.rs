@@ -6,7 +6,8 @@
 //!
 //! The marks are bounded in number by `RECORDS_MAX`, and in time by `gateway::LEADER_TIMEOUT`. Records that look too
 //! old to be resent are read only once a writer requests a stream id. An idle log therefore costs no read, and a
-//! stream's deduplication does not depend on clocks.
+//! stream's deduplication does not depend on clocks. Records before the tail are read only if a resent message may be
+//! among them.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,12 +21,17 @@ use model::stream::Position;
 use tokio::time::Instant;
 
 use crate::delivery::context::DeliveryContext;
-use crate::delivery::queue::gateway::LEADER_TIMEOUT;
+use crate::delivery::queue::gateway::{LEADER_TIMEOUT, WINDOW_BYTES, WINDOW_MESSAGES};
 use crate::delivery::records::Visibility;
 use crate::router::LocalPartition;
 
 /// The maximum number of records at the end of the log that a new leader searches for resent publishes.
-const RECORDS_MAX: i64 = 4_096;
+/// This covers the messages that eight gateways can have in flight.
+const RECORDS_MAX: i64 = 8 * WINDOW_MESSAGES as i64;
+/// The number of records in the log's tail, which a new leader reads before it opens the log.
+const TAIL_RECORDS: i64 = 4_096;
+/// The search before the tail ends after this many bytes.
+const OLDER_BYTES_MAX: usize = 8 * WINDOW_BYTES;
 /// The maximum number of records in one read of the log's tail.
 const READ_MAX: i64 = 512;
 /// The byte limit of one read of the log's tail. A single larger record is still read.
@@ -56,6 +62,8 @@ pub(crate) struct RecentAppends {
     until: Option<Instant>,
     /// The offsets of the log's tail that have not been read yet.
     unread: Range<i64>,
+    /// The offsets before the tail that `read_more` can still search.
+    older: Range<i64>,
     /// The offset below which marks may be unknown, because records are deleted, unreadable or too far back.
     known_from: i64,
 }
@@ -85,7 +93,7 @@ impl RecentAppends {
         self.marks.get(&Mark::of(&BatchFacts::read(batch).ok()?)?).copied()
     }
 
-    /// Whether `find` would detect a first copy at the offset `floor` or later, once the whole tail has been read.
+    /// Whether `find` would detect a first copy at the offset `floor` or later, once nothing is left to read.
     pub(super) fn covers(&self, floor: i64) -> bool {
         floor >= self.known_from
     }
@@ -93,6 +101,26 @@ impl RecentAppends {
     /// Whether part of the log's tail is unread, so that `find` may miss a duplicate.
     pub(super) fn is_partial(&self) -> bool {
         !self.unread.is_empty()
+    }
+
+    /// Whether `read_more` can search records before the tail that have the offset `floor` or a later one.
+    pub(super) fn can_extend_to(&self, floor: i64) -> bool {
+        !self.older.is_empty() && floor < self.older.end
+    }
+
+    /// Reads the rest of the tail or, if the tail is complete, the records before it.
+    pub(super) async fn read_more(mut self, context: DeliveryContext, local: Arc<LocalPartition>) -> Self {
+        let mut bytes_max = usize::MAX;
+        if !self.is_partial() {
+            self.unread = std::mem::take(&mut self.older);
+            bytes_max = OLDER_BYTES_MAX;
+        }
+        self.read_back(context, local, i64::MIN, bytes_max).await
+    }
+
+    /// Ends the search, and leaves the marks below the offset `end` unknown.
+    fn stop_at(self, end: i64) -> Self {
+        Self { unread: Range::default(), older: Range::default(), known_from: self.known_from.max(end), ..self }
     }
 
     /// Removes and returns the newest `READ_MAX` unread offsets, or `None` if the whole tail has been read.
@@ -103,22 +131,27 @@ impl RecentAppends {
     }
 
     /// Collects marks from the unread tail, newest first, until all records of one read are older than `oldest_ms`. A
-    /// read error ends the search and leaves the remaining marks unknown.
-    pub(super) async fn read_back(
+    /// read error ends the search and leaves the remaining marks unknown, and so does reading more than `bytes_max`.
+    async fn read_back(
         mut self,
         context: DeliveryContext,
         local: Arc<LocalPartition>,
         oldest_ms: i64,
+        bytes_max: usize,
     ) -> Self {
+        let mut bytes = 0;
         while let Some(Range { start: mut next, end }) = self.next_read() {
             let mut newest = i64::MIN;
             while next < end {
+                if bytes > bytes_max {
+                    return self.stop_at(end);
+                }
                 let offsets: Vec<i64> = (next..end).collect();
                 // Read uncommitted records too: a message may follow an open transaction, and a transaction marker must
                 // not be mistaken for a deleted record.
                 let Ok(found) = context.records().records_among(Visibility::All, &local, &offsets, READ_BYTES).await
                 else {
-                    return Self { unread: Range::default(), known_from: self.known_from.max(end), ..self };
+                    return self.stop_at(end);
                 };
                 if let Some(deleted) = found.missing.last() {
                     self.known_from = self.known_from.max(deleted + 1);
@@ -127,6 +160,7 @@ impl RecentAppends {
                     let Ok(facts) = BatchFacts::read_thinned(&batch) else { continue };
                     let id = local.raft().partition(|machine| machine.stream().id_of(offset, facts.max_timestamp));
                     self.add(&facts, Position { offset, id: id.unwrap_or_default() });
+                    bytes += batch.len() / usize::try_from(facts.record_count).unwrap_or(1).max(1);
                     newest = newest.max(facts.max_timestamp);
                 }
                 next = found.upto.max(next + 1);
@@ -164,11 +198,13 @@ pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -
         let end = machine.high_watermark();
         (machine.log_start().max(end - RECORDS_MAX)..end, machine.max_timestamp().0 >= oldest_ms)
     });
-    let (unread, has_young) = tail.unwrap_or_default();
+    let (searchable, has_young) = tail.unwrap_or_default();
+    let unread = searchable.start.max(searchable.end - TAIL_RECORDS)..searchable.end;
+    let older = searchable.start..unread.start;
 
     let until = Some(Instant::now() + LEADER_TIMEOUT + Duration::from_secs(5));
-    let recent = RecentAppends { marks: BTreeMap::new(), until, known_from: unread.start, unread };
-    if has_young { recent.read_back(context, local, oldest_ms).await } else { recent }
+    let recent = RecentAppends { marks: BTreeMap::new(), until, known_from: older.start, unread, older };
+    if has_young { recent.read_back(context, local, oldest_ms, usize::MAX).await } else { recent }
 }
 
 /// Waits for the read of the log's tail. Stays pending if no read is in flight.
@@ -214,6 +250,15 @@ mod tests {
                 assert_eq!(outlasts_resend(once, &batch, now_ms), covers, "{window_ms} ms at {now_ms}");
             }
         }
+    }
+
+    #[test]
+    fn records_before_the_tail_are_read_only_for_a_floor_below_the_tail() {
+        let recent = RecentAppends { older: 10..20, known_from: 10, ..RecentAppends::default() };
+        assert_eq!([0, 19, 20].map(|floor| recent.can_extend_to(floor)), [true, true, false]);
+
+        let stopped = recent.stop_at(15);
+        assert!(!stopped.can_extend_to(0) && !stopped.covers(14) && stopped.covers(15));
     }
 
     #[test]

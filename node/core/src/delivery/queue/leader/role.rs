@@ -93,12 +93,11 @@ impl Leader {
         };
     }
 
-    /// Starts to read the older part of the log's tail, which the takeover skipped, to recognize resent records there.
+    /// Starts to read older records, which the takeover skipped, to recognize resent records there.
     pub(super) fn read_tail(&mut self) {
         let known = self.log.queue_loop.recent();
-        if known.is_partial() && self.background.recent.is_none() {
-            let rest =
-                Arc::unwrap_or_clone(known).read_back(self.log.context.clone(), self.log.local.clone(), i64::MIN);
+        if (known.is_partial() || known.can_extend_to(0)) && self.background.recent.is_none() {
+            let rest = Arc::unwrap_or_clone(known).read_more(self.log.context.clone(), self.log.local.clone());
             self.background.recent = Some(Box::pin(rest));
         }
     }

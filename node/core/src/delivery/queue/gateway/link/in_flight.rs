@@ -1,13 +1,14 @@
 //! The requests that a link's task has in flight, and the timers that decide when it sends more.
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
+use futures::stream::{FuturesOrdered, FuturesUnordered};
 use model::pauses::Pauses;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::BACKOFF;
-use crate::delivery::queue::gateway::state::{GetOutcome, PendingSettlement, QueuedPublish, SyncReport};
+use super::window::PublishWindow;
+use crate::delivery::queue::gateway::state::{GetOutcome, PendingSettlement, SyncReport};
 use crate::log::linger::{Linger, LingerLimits};
 use crate::peer::link::Failure;
 use crate::rpc::queues::Response;
@@ -17,8 +18,6 @@ pub(super) type RpcResult = Result<(Response, Vec<Bytes>), Failure>;
 /// A finished request with its response or failure. `Settled` and `Got` begin with the number of the attachment in
 /// which they were sent.
 pub(super) enum Completed {
-    /// The messages of a publish request, and the term of the leader to which they were sent.
-    Published(Vec<QueuedPublish>, u64, RpcResult),
     ConsumersSynced(SyncReport, RpcResult),
     Settled(u64, Vec<PendingSettlement>, RpcResult),
     Got(u64, (u64, oneshot::Sender<GetOutcome>), RpcResult),
@@ -26,10 +25,10 @@ pub(super) enum Completed {
 
 pub(super) struct InFlight {
     pub(super) all: FuturesUnordered<BoxFuture<'static, Completed>>,
-    /// When the publish request in flight was sent.
-    pub(super) publishing: Option<Instant>,
-    /// An offset that the log had reached before the current publish request was sent. No record of that request can
-    /// have a lower offset.
+    /// The responses to the requests in `window`.
+    pub(super) publishes: FuturesOrdered<BoxFuture<'static, RpcResult>>,
+    pub(super) window: PublishWindow,
+    /// An offset that the log is known to have reached. No record of a later request can have a lower offset.
     pub(super) floor: i64,
     pub(super) linger: Linger,
     pub(super) settles: usize,
@@ -44,7 +43,8 @@ impl InFlight {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             all: FuturesUnordered::new(),
-            publishing: None,
+            publishes: FuturesOrdered::new(),
+            window: PublishWindow::default(),
             floor: 0,
             linger: Linger::new(LingerLimits::GATEWAY),
             settles: 0,

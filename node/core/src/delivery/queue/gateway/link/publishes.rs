@@ -1,9 +1,11 @@
 //! Sends a link's publishes, and decides for each message whether to confirm, fail or resend it.
 use bytes::Bytes;
 use model::NodeId;
+use model::level::Level;
 use tokio::time::{Instant, timeout};
 
-use super::in_flight::{Completed, InFlight, RpcResult};
+use super::in_flight::{InFlight, RpcResult};
+use super::window::SentRequest;
 use super::{LOG_TARGET, Link};
 use crate::delivery::queue::gateway::state::{Doubt, QueuedPublish, State, bytes_of};
 use crate::delivery::queue::gateway::{LEADER_TIMEOUT, publish_timeout};
@@ -34,40 +36,98 @@ impl Link {
         }
     }
 
-    pub(super) fn publish_all(&self, state: &mut State, leader: NodeId, term: u64, in_flight: &mut InFlight) {
-        let waiting = state.take_publishes();
-        in_flight.publishing = Some(Instant::now());
-        in_flight.linger.proposed(bytes_of(&waiting));
+    /// Sends as many publish requests as the window allows. Returns the end of the wait if the remaining messages wait
+    /// for more to fill their request, as with Kafka's `linger.ms`.
+    pub(super) fn publish_all(
+        &self,
+        state: &mut State,
+        leader: NodeId,
+        term: u64,
+        in_flight: &mut InFlight,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        while state.publish_bytes() > 0 && in_flight.window.is_open(leader, term, now) {
+            let is_due = match in_flight.publishes.is_empty() {
+                true => state.publish_bytes() >= in_flight.linger.wanted(now),
+                false => in_flight.linger.until().is_some_and(|until| now >= until),
+            };
+            if !is_due && !state.has_full_request() {
+                return in_flight.linger.until();
+            }
+            self.send_publishes(state.take_publishes(), leader, term, in_flight);
+        }
+        None
+    }
 
-        let has_ids = waiting.iter().any(|waiting| waiting.id.is_some());
-        if has_ids && let Some(local) = self.context.router.local(self.queue.partition_group) {
+    fn send_publishes(&self, messages: Vec<QueuedPublish>, leader: NodeId, term: u64, in_flight: &mut InFlight) {
+        let sent_at = Instant::now();
+        let round_trips = &self.context.peers.round_trips;
+        let to_leader = round_trips.of_node(leader).unwrap_or_default();
+        // This node's own distances serve as an estimate of the leader's distance from its quorum.
+        let mut to_quorum = to_leader;
+        if let Some(local) = self.context.router.local(self.queue.partition_group) {
             let committed = local.raft().partition(|machine| machine.high_watermark());
             in_flight.floor = in_flight.floor.max(committed.unwrap_or(0));
+            to_quorum = round_trips.of_quorum(&local.raft().status().borrow().voters);
+        }
+        in_flight.linger.proposed(bytes_of(&messages));
+        in_flight.linger.pipeline(to_leader + to_quorum, sent_at);
+
+        let is_pipelined = self.context.image.borrow().require(Level::V6).is_ok();
+        let sequence = is_pipelined.then(|| in_flight.window.next_sequence());
+        let options = messages.iter().map(|one| (one.message.options, one.id));
+        let request = match sequence {
+            Some(sequence) => Request::Pipelined(sequence, options.collect()),
+            None if messages.iter().any(|one| one.id.is_some()) => Request::Append(options.collect()),
+            None => Request::Publish(options.map(|(options, _)| options).collect()),
+        };
+        let mut parts: Vec<Bytes> = messages.iter().map(|one| one.message.batch.clone()).collect();
+        // Older releases expect a floor only for a message with an id.
+        let floors = messages.iter().map(|one| one.floor.filter(|_| is_pipelined || one.id.is_some()));
+        if floors.clone().any(|floor| floor.is_some()) {
+            parts.extend(sync_state::to_parts(Vec::from_iter(floors)));
         }
 
-        // Older releases do not know `Append`, so it is used only when a message needs an id.
-        let request = match has_ids {
-            true => Request::Append(waiting.iter().map(|waiting| (waiting.message.options, waiting.id)).collect()),
-            false => Request::Publish(waiting.iter().map(|waiting| waiting.message.options).collect()),
-        };
-        let mut parts: Vec<Bytes> = waiting.iter().map(|waiting| waiting.message.batch.clone()).collect();
-        if waiting.iter().any(|waiting| waiting.floor.is_some()) {
-            parts.extend(sync_state::to_parts(Vec::from_iter(waiting.iter().map(|waiting| waiting.floor))));
-        }
         let answer = self.send(leader, request, parts);
-        in_flight.all.push(Box::pin(async move {
+        in_flight.window.push(SentRequest { messages, leader, term, sequence, floor: in_flight.floor, sent_at });
+        let limit = publish_timeout(in_flight.window.bytes());
+        in_flight.publishes.push_back(Box::pin(async move {
             let late = || Failure::Broken("the queue's leader did not respond in time".to_owned());
-            let limit = publish_timeout(bytes_of(&waiting));
-            let answer = timeout(limit, answer).await.unwrap_or_else(|_elapsed| Err(late()));
-            Completed::Published(waiting, term, answer)
+            timeout(limit, answer).await.unwrap_or_else(|_elapsed| Err(late()))
         }));
+    }
+
+    /// Handles the response to the oldest publish request in flight.
+    pub(super) fn publish_completed(&self, answer: RpcResult, in_flight: &mut InFlight) {
+        let Some(request) = in_flight.window.pop() else { return };
+        let SentRequest { messages, term, sequence, mut floor, sent_at, .. } = request;
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        in_flight.linger.decided(bytes_of(&messages), now - sent_at, state.publish_bytes(), now);
+        if matches!(&answer, Ok((Response::Appended(outcomes), _)) if outcomes.iter().any(Result::is_ok)) {
+            in_flight.window.fail_overtaken();
+        }
+
+        // A dead leader is detected by this time, so a leader that still leads then is alive.
+        let until = now + self.context.config().raft.node_dead_after * 2;
+        let again = published(messages, answer, &mut floor, |why| Doubt { term, until, why });
+        in_flight.floor = in_flight.floor.max(floor);
+        if again.is_empty() {
+            in_flight.pauses.reset();
+        }
+
+        let again = in_flight.window.resend(sequence, again);
+        if !again.is_empty() {
+            in_flight.wait();
+            state.publish_again(again);
+        }
     }
 }
 
 /// Reports each outcome of a publish request to its publisher. Returns the messages to resend, because they were not
 /// appended or their outcome is unknown. Also raises the link's `floor` above the confirmed records, since a node
 /// without a replica cannot read the log's high watermark.
-pub(super) fn published(
+fn published(
     mut waiting: Vec<QueuedPublish>,
     answer: RpcResult,
     floor: &mut i64,

@@ -1,7 +1,7 @@
 //! The task of a link: finds the queue's leader, sends it the pending requests, and handles the responses.
 //!
-//! Invariants: requests to one leader are sent in order. At most one publish request and `SETTLES_MAX` settle requests
-//! are in flight.
+//! Invariants: requests to one leader are sent in order. At most `SETTLES_MAX` settle requests are in flight, and
+//! `window.rs` bounds the publish requests.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +10,8 @@ use model::NodeId;
 use tokio::time::{Instant, sleep_until};
 
 use super::in_flight::{Completed, InFlight};
-use super::publishes::published;
 use super::{BACKOFF, LOG_TARGET, Link};
-use crate::delivery::queue::gateway::state::{Doubt, State, bytes_of};
+use crate::delivery::queue::gateway::state::State;
 use crate::delivery::queue::sync_state;
 use crate::rpc::queues::{Request, Response};
 
@@ -32,6 +31,7 @@ impl Link {
             let next = self.step(&mut in_flight);
             tokio::select! {
                 biased;
+                Some(answer) = in_flight.publishes.next() => self.publish_completed(answer, &mut in_flight),
                 Some(completed) = in_flight.all.next() => {
                     self.completed(completed, &mut in_flight);
                     self.progress.notify_waiters();
@@ -72,14 +72,8 @@ impl Link {
         if !state.settle_doubts(leadership.term, now) {
             return Some(now + BACKOFF.longest());
         }
-        if in_flight.publishing.is_none() && state.publish_bytes() > 0 {
-            // Wait briefly for more messages to fill the request, as Kafka's `linger.ms` does.
-            if state.publish_bytes() < in_flight.linger.wanted(now) {
-                return in_flight.linger.until();
-            }
-            self.publish_all(&mut state, leader, leadership.term, in_flight);
-        }
-        state.is_needed().then_some(now + LEADER_CHECK_INTERVAL)
+        let linger_until = self.publish_all(&mut state, leader, leadership.term, in_flight);
+        linger_until.or(state.is_needed().then_some(now + LEADER_CHECK_INTERVAL))
     }
 
     /// Returns the boot id of the leader's process, or `None` if this node receives no heartbeats from it.
@@ -138,21 +132,6 @@ impl Link {
     fn completed(&self, completed: Completed, in_flight: &mut InFlight) {
         let mut state = self.state.lock();
         match completed {
-            Completed::Published(waiting, term, answer) => {
-                let now = Instant::now();
-                let took = in_flight.publishing.take().map_or(Duration::ZERO, |sent| now - sent);
-                in_flight.linger.decided(bytes_of(&waiting), took, state.publish_bytes(), now);
-
-                // A dead leader is detected by this time, so a leader that still leads then is alive.
-                let until = now + self.context.config().raft.node_dead_after * 2;
-                let again = published(waiting, answer, &mut in_flight.floor, |why| Doubt { term, until, why });
-                if again.is_empty() {
-                    in_flight.pauses.reset();
-                } else {
-                    in_flight.wait();
-                }
-                state.publish_again(again);
-            }
             Completed::ConsumersSynced(report, Ok((Response::ConsumersSynced(refused), parts))) => {
                 if state.refused(&refused, &self.queue.name) {
                     tracing::warn!(

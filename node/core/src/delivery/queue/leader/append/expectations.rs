@@ -9,12 +9,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use model::stream::{Condition, Replaces, WantedId};
 use model::subject;
 
 use super::headers::{header, record_of};
-use super::{Arrival, committed};
+use super::{Appending, Arrival, committed};
 use crate::delivery::ServedLog;
 use crate::delivery::page::{PAGE_BYTES, PAGE_MAX};
 use crate::rpc::queues::{Appended, Unpublished};
@@ -56,18 +55,20 @@ impl Expectation {
 }
 
 /// Appends the arrivals, and yields their outcomes in order. Publishes with an expectation are appended last.
-pub(super) fn append(log: Arc<ServedLog>, mut arrivals: VecDeque<Arrival>) -> BoxFuture<'static, Vec<Appended>> {
+pub(super) fn append(log: Arc<ServedLog>, mut arrivals: VecDeque<Arrival>) -> Appending {
     if arrivals.iter().all(|arrival| Expectation::of(arrival).is_none())
         && let Ok(shared) = log.queue_loop.appending.clone().try_read_owned()
     {
         let taken = log.queue_some(&mut arrivals, None);
-        return Box::pin(async move {
+        let is_submitted = taken.iter().all(|taken| matches!(taken, Ok(_) | Err(Unpublished::Full)));
+        let outcomes = Box::pin(async move {
             let _shared = shared;
             committed(&log, taken).await
         });
+        return Appending { is_submitted, outcomes };
     }
 
-    Box::pin(async move {
+    let outcomes = Box::pin(async move {
         let mut plain = VecDeque::new();
         let mut expecting = VecDeque::new();
         let mut expectations = Vec::new();
@@ -92,7 +93,8 @@ pub(super) fn append(log: Arc<ServedLog>, mut arrivals: VecDeque<Arrival>) -> Bo
             }
         }
         outcomes
-    })
+    });
+    Appending { is_submitted: false, outcomes }
 }
 
 /// Submits the publishes together, so that they can share a commit. Each publish also requires the deduplication key of
