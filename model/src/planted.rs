@@ -79,6 +79,7 @@ bugs! {
     PendingOffsetsCount = "offsets of a transaction count before its marker (after an abort, the inputs have no output)",
     CommitUncommitted = "a commit of offsets is answered before it is committed",
     LateEndRuns = "an EndTxn runs at once on any connection (a late one ends the next transaction, as in Kafka)",
+    MarkersNotAwaited = "AddPartitionsToTxn succeeds before the previous markers are applied (a batch joins the previous transaction)",
     InstanceNotFenced = "a static member's older life may go on beside the new one (KIP-345 without fencing)",
     DeadLetterOnce = "a dead letter counts as sent when it was sent, arrived or not (at most once: the default of RabbitMQ's quorum queues)",
     DeadLetterAgain = "a queue takes a dead letter as often as it is sent (at least once, as brokers have it that republish)",

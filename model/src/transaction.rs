@@ -48,6 +48,15 @@ pub enum Step {
     End(End),
 }
 
+/// The state machine of a partition or of a shard.
+pub trait Participant {
+    /// The number of the producer's open transaction.
+    fn open_number(&self, producer_id: i64) -> Option<u64>;
+
+    /// The number in the producer's latest marker. `None` if a transaction is open, or the producer is unknown.
+    fn ended_number(&self, producer_id: i64) -> Option<u64>;
+}
+
 /// The digest in [`Begin`]: half a SHA-256, so that no client can find a second id that has it.
 pub fn digest(transactional_id: &str) -> u128 {
     let whole: [u8; 32] = Sha256::digest(transactional_id).into();

@@ -71,6 +71,9 @@ impl CoordinatorMachine {
                     TransactionChange::Add { producer, participants } => known.add(at, producer, participants)?,
                     TransactionChange::End(end) => known.end(&end)?,
                     TransactionChange::Abort { number } => known.abort(number)?,
+                    TransactionChange::AddOverlapping { producer, participants } => {
+                        known.add_overlapping(at, producer, participants)?
+                    }
                 }
                 known
             }

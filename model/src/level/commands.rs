@@ -248,6 +248,7 @@ impl TransactionChange {
     fn level(&self) -> Level {
         match self {
             Self::Init(_) | Self::Add { .. } | Self::End(_) | Self::Abort { .. } => V5,
+            Self::AddOverlapping { .. } => V6,
         }
     }
 }

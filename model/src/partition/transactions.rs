@@ -11,7 +11,7 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::producer::SequenceCheck;
 use crate::record::{BatchFacts, BatchKind};
-use crate::transaction::{Begin, End, Outcome, ProducerEpoch, Step};
+use crate::transaction::{Begin, End, Outcome, Participant, ProducerEpoch, Step};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Transactions {
@@ -109,6 +109,16 @@ impl Transactions {
             Some((_, first_offset)) if *first_offset <= base_offset => BatchKind::Aborted,
             _ => BatchKind::Data,
         }
+    }
+}
+
+impl Participant for PartitionMachine {
+    fn open_number(&self, producer_id: i64) -> Option<u64> {
+        self.open_transaction(producer_id).map(|open| open.begin.number)
+    }
+
+    fn ended_number(&self, producer_id: i64) -> Option<u64> {
+        self.transactions.ended.get(&producer_id).copied()
     }
 }
 

@@ -93,6 +93,7 @@ struct Inner {
     /// The lags at the last report, from which their growth follows.
     lags: lag::Lags,
     unverified: transactions::Unverified,
+    consents: transactions::Consents,
     old_rows: transactions::OldRows,
 }
 
@@ -113,6 +114,7 @@ impl Groups {
             making: Default::default(),
             lags: Default::default(),
             unverified,
+            consents: Default::default(),
             old_rows: Default::default(),
         }))
     }

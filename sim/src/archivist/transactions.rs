@@ -57,7 +57,7 @@ impl RestoredTransactions {
             return;
         }
         let ids = self.shards.iter().flat_map(CoordinatorMachine::transactions);
-        let markers: Vec<Marker> = ids.filter_map(|(_, known)| known.marker()).collect();
+        let markers: Vec<Marker> = ids.flat_map(|(_, known)| known.markers()).collect();
 
         for (topic, bytes) in &self.logs {
             match committed_records(bytes, &markers, history) {

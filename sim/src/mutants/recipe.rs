@@ -112,7 +112,9 @@ fn can_show(bug: Bug, seed: u64) -> bool {
         Bug::LimitUnasked => kinds.all(|kind| kind.failures_max.is_none()),
         Bug::LossUncounted => kinds.any(|kind| kind.failures_max.is_some()),
         Bug::EveryCursorPins => streams::limit_of(seed) == streams::Limit::Bytes,
-        Bug::AbortedWinsKey | Bug::PendingOffsetsCount => transactions::favourite_of(seed) == Ending::Abort,
+        Bug::AbortedWinsKey | Bug::PendingOffsetsCount | Bug::MarkersNotAwaited => {
+            transactions::favourite_of(seed) == Ending::Abort
+        }
         Bug::LateBatchOpens => transactions::favourite_of(seed) == Ending::HeldBatches,
         Bug::OpenRecordMissing | Bug::LateEndRuns | Bug::ReusedSequenceAcknowledged => {
             transactions::favourite_of(seed) == Ending::Commit
@@ -195,7 +197,7 @@ fn of_coordinators(bug: Bug) -> Option<Recipe> {
         OpenRecordMissing | AbortedWinsKey | PendingOffsetsCount | LateEndRuns => Recipe::new(&[Transactions], &[]),
         ReusedSequenceAcknowledged => Recipe::new(&[Transactions], &[]),
         RestoreKeepsOpen => Recipe::new(&[Transactions, Backups], &[]),
-        LateBatchOpens => Recipe::new(&[Transactions], &[SLOW_LINKS]),
+        LateBatchOpens | MarkersNotAwaited => Recipe::new(&[Transactions], &[SLOW_LINKS]),
         AnybodyAcknowledges | DismissAccepts | HeldAbortedDropped => Recipe::new(&[Shares], &[]),
         AcceptUncounted => Recipe::new(&[Shares], &[]),
         RecallCounts => Recipe::new(&[Shares], &[TRANSFERS, NEW_LEADERS]),

@@ -46,6 +46,8 @@ pub enum TransactionChange {
     End(EndTransaction),
     /// The transaction has timed out, or an operator aborts it. The producer's epoch rises.
     Abort { number: u64 },
+    /// Like `Add`, but also opens a transaction while the one before it is decided and not complete. Storage level 6.
+    AddOverlapping { producer: ProducerEpoch, participants: Participants },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +91,15 @@ pub struct Participants {
 impl Participants {
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty() && self.groups.is_empty()
+    }
+
+    pub fn includes(&self, other: &Self) -> bool {
+        other.partitions.is_subset(&self.partitions) && other.groups.is_subset(&self.groups)
+    }
+
+    pub fn extend(&mut self, other: Self) {
+        self.partitions.extend(other.partitions);
+        self.groups.extend(other.groups);
     }
 }
 

@@ -5,6 +5,7 @@
 use serde::Serialize;
 
 use super::command::{Participants, TransactionChange, TransactionCode, TransactionCommand};
+use super::state::Transaction;
 use crate::coordinator::{CoordinatorMachine, Offset};
 use crate::limits::{GROUP_ID_BYTES_MAX, TRANSACTION_PARTICIPANTS_MAX, TRANSACTIONAL_IDS_PER_SHARD};
 use crate::named::Named;
@@ -40,11 +41,18 @@ impl Participants {
     }
 }
 
+impl Transaction {
+    fn stored_bytes(&self) -> usize {
+        let bytes = |one: &Self| ROW_BYTES + one.participants.stored_bytes() + one.inherited.stored_bytes();
+        self.with_predecessor().map(bytes).sum()
+    }
+}
+
 impl CoordinatorMachine {
     /// An upper bound of the bytes of transactions and pending offsets. The ended producers of groups are not counted:
     /// `limits` keeps room for them.
     pub(in crate::coordinator) fn transaction_bytes(&self) -> usize {
-        let ids = self.transactions().map(|(id, known)| ROW_BYTES + text_bytes(id) + known.participants.stored_bytes());
+        let ids = self.transactions().map(|(id, known)| text_bytes(id) + known.stored_bytes());
         let rows = self.open_offsets().map(|open| ROW_BYTES + open.groups.iter().map(text_bytes).sum::<usize>());
         let offsets = self.sections.pending.offsets.iter().map(|(group, offsets)| {
             text_bytes(group) + offsets.iter().map(|pending| offset_bytes(&pending.offset)).sum::<usize>()
@@ -58,6 +66,12 @@ impl CoordinatorMachine {
             TransactionCommand::Change { change: TransactionChange::Add { participants, .. }, .. } => {
                 // Known participants count too, since their transaction may end before this command is applied.
                 participants.stored_bytes()
+            }
+            TransactionCommand::Change {
+                id, change: TransactionChange::AddOverlapping { participants, .. }, ..
+            } => {
+                let inherited = self.transaction(id).map_or(0, |known| known.participants.stored_bytes());
+                ROW_BYTES + inherited + participants.stored_bytes()
             }
             TransactionCommand::Change { id, .. } if self.is_new_id(command) => ROW_BYTES + text_bytes(id),
             TransactionCommand::CommitOffsets(pending) => {
@@ -92,7 +106,11 @@ impl CoordinatorMachine {
             return Err(TransactionCode::Full);
         }
 
-        let TransactionChange::Add { participants, .. } = change else { return Ok(()) };
+        let (TransactionChange::Add { participants, .. } | TransactionChange::AddOverlapping { participants, .. }) =
+            change
+        else {
+            return Ok(());
+        };
         if participants.groups.iter().any(is_invalid) {
             return Err(TransactionCode::InvalidId);
         }

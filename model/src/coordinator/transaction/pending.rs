@@ -14,7 +14,7 @@ use crate::assign::TopicPartition;
 use crate::coordinator::{Code, Commit, CoordinatorMachine, Offset};
 use crate::limits::ENDED_PRODUCERS_PER_SHARD;
 use crate::planted::{self, Bug};
-use crate::transaction::{Begin, Outcome, ProducerEpoch};
+use crate::transaction::{Begin, Outcome, Participant, ProducerEpoch};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::coordinator) struct PendingOffsets {
@@ -94,6 +94,17 @@ impl PendingOffsets {
     }
 }
 
+impl Participant for CoordinatorMachine {
+    fn open_number(&self, producer_id: i64) -> Option<u64> {
+        self.sections.pending.open.get(&producer_id).map(|open| open.begin.number)
+    }
+
+    fn ended_number(&self, producer_id: i64) -> Option<u64> {
+        let PendingOffsets { open, ended, .. } = &self.sections.pending;
+        ended.get(&producer_id).filter(|_| !open.contains_key(&producer_id)).map(|ended| ended.number)
+    }
+}
+
 impl CoordinatorMachine {
     /// The partitions for which OffsetFetch with `require_stable` answers UNSTABLE_OFFSET_COMMIT.
     pub fn unstable_offsets(&self, group: &str) -> BTreeSet<TopicPartition> {
@@ -169,7 +180,8 @@ impl CoordinatorMachine {
         }
     }
 
-    /// Drops the row of an earlier transaction. That one is complete, so the row's offsets came after its marker.
+    /// Drops the row of an earlier transaction. Leaders propose no later step before that transaction's marker is
+    /// applied, so the row's offsets came after the marker.
     fn close_older(&mut self, producer_id: i64, number: u64) {
         for group in self.close(producer_id, |open| open < number) {
             self.take_pending(&group, |pending| pending.producer_id == producer_id);

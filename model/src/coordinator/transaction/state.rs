@@ -1,6 +1,6 @@
 //! One transactional id: its producer, and its latest transaction. Storing `Prepare` is the decision.
-//! Invariants: no transaction opens before the last one is complete; no client gets an epoch above [`EPOCH_MAX`], so an
-//! abort can always raise the epoch, and never waits for a fresh producer id.
+//! Invariants: at most two transactions are unfinished, and the older one is decided (ADR 062); no client gets an epoch
+//! above [`EPOCH_MAX`], so an abort can always raise the epoch, and never waits for a fresh producer id.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +9,7 @@ use super::command::TransactionCode::{
 };
 use super::command::{EPOCH_MAX, EndTransaction, InitProducer, Marker, Participants, TransactionCode};
 use crate::apply::At;
+use crate::named::is_default;
 use crate::transaction::{End, Outcome, ProducerEpoch};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +59,13 @@ pub struct Transaction {
     pub updated_ms: i64,
     /// Whether the id comes from a backup and has no new producer id yet.
     pub is_restored: bool,
+    /// The transaction before the latest one, until it is complete. Its state is `Prepare`. Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub predecessor: Option<Box<Transaction>>,
+    /// Participants of the predecessor that get this transaction's marker even if the producer does not add them. A
+    /// write to them therefore need not wait until its `Add` is committed. Storage level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub inherited: Participants,
 }
 
 impl Transaction {
@@ -72,6 +80,8 @@ impl Transaction {
             started_ms: -1,
             updated_ms: 0,
             is_restored: false,
+            predecessor: None,
+            inherited: Participants::default(),
         }
     }
 
@@ -80,9 +90,31 @@ impl Transaction {
         (self.state == TransactionState::Ongoing).then(|| self.started_ms.saturating_add(self.timeout_ms.into()))
     }
 
-    /// The marker that is left to send to all of `participants`.
+    /// The marker that is left to send to all of `participants` and `inherited`.
     pub fn marker(&self) -> Option<Marker> {
         if let TransactionState::Prepare(marker) = self.state { Some(marker) } else { None }
+    }
+
+    /// The predecessor, if it is not complete, and then the latest transaction.
+    pub fn with_predecessor(&self) -> impl Iterator<Item = &Self> {
+        self.predecessor.as_deref().into_iter().chain([self])
+    }
+
+    /// The markers that are left to send, oldest first.
+    pub fn markers(&self) -> impl Iterator<Item = Marker> {
+        self.with_predecessor().filter_map(Self::marker)
+    }
+
+    /// Whether `added` can open the next transaction before this one is complete.
+    pub fn can_overlap(&self, added: &Participants) -> bool {
+        self.marker().is_some() && self.predecessor.is_none() && !added.is_empty()
+    }
+
+    /// Whether the producer has an open transaction whose marker will reach all of `wanted`.
+    pub fn covers(&self, producer: ProducerEpoch, wanted: &Participants) -> bool {
+        self.check(producer).is_ok()
+            && self.state == TransactionState::Ongoing
+            && (self.participants.includes(wanted) || self.inherited.includes(wanted))
     }
 
     pub(super) fn is_expired(&self, now_ms: i64, expiration_ms: i64) -> bool {
@@ -102,10 +134,8 @@ impl Transaction {
 
     pub(super) fn verify(&self, producer: ProducerEpoch, wanted: &Participants) -> Result<u64, TransactionCode> {
         self.check(producer)?;
-        let Participants { partitions, groups } = &self.participants;
-        let includes = wanted.partitions.is_subset(partitions) && wanted.groups.is_subset(groups);
         match self.state {
-            TransactionState::Ongoing if includes => Ok(self.number),
+            TransactionState::Ongoing if self.participants.includes(wanted) => Ok(self.number),
             TransactionState::Prepare(_) => Err(ConcurrentTransactions),
             _ => Err(InvalidTxnState),
         }
@@ -148,9 +178,28 @@ impl Transaction {
                 self.previous = None;
             }
         }
-        self.participants.partitions.extend(added.partitions);
-        self.participants.groups.extend(added.groups);
+        self.participants.extend(added);
         Ok(())
+    }
+
+    pub(super) fn add_overlapping(
+        &mut self,
+        at: At,
+        producer: ProducerEpoch,
+        added: Participants,
+    ) -> Result<(), TransactionCode> {
+        self.check(producer)?;
+        if self.can_overlap(&added) {
+            let predecessor = self.clone();
+            self.complete(self.number);
+            // A producer that commits offsets adds its participants in at least two steps. Other producers would
+            // mostly pay for the additional markers and gain nothing.
+            if !predecessor.participants.groups.is_empty() {
+                self.inherited = predecessor.participants.clone();
+            }
+            self.predecessor = Some(Box::new(predecessor));
+        }
+        self.add(at, producer, added)
     }
 
     pub(super) fn end(&mut self, end: &EndTransaction) -> Result<(), TransactionCode> {
@@ -207,10 +256,14 @@ impl Transaction {
         };
     }
 
+    /// Completing a transaction also completes its predecessor.
     pub(super) fn complete(&mut self, number: u64) {
+        self.predecessor.take_if(|predecessor| predecessor.number == number);
         if let Some(marker) = self.marker().filter(|marker| marker.end.number == number) {
             self.state = TransactionState::Complete(marker.end.outcome);
             self.participants = Participants::default();
+            self.inherited = Participants::default();
+            self.predecessor = None;
         }
     }
 }

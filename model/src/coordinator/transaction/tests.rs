@@ -3,6 +3,7 @@
 mod any_order;
 mod evicting;
 mod offsets;
+mod overlapping;
 
 use std::collections::BTreeSet;
 

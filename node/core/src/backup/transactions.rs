@@ -37,7 +37,7 @@ impl BackupFolder {
 /// The producers to whose open transaction in `log` the shard has yet to send a commit marker.
 fn committed(shard: &CoordinatorMachine, log: &PartitionMachine) -> Vec<i64> {
     let mut producers = Vec::new();
-    for marker in shard.transactions().filter_map(|(_, transaction)| transaction.marker()) {
+    for marker in shard.transactions().flat_map(|(_, transaction)| transaction.markers()) {
         let open = log.open_transaction(marker.producer.id);
         if marker.end.outcome == Outcome::Commit && open.is_some_and(|open| open.begin.number == marker.end.number) {
             producers.push(marker.producer.id);

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::{Golden, check, variants};
 use crate::rpc::questions::Question;
 use crate::rpc::transactions::{
-    AddressedMarker, ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionAnswer,
+    AddressedMarker, Consent, ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionAnswer,
     TransactionFilter, TransactionKey, TransactionPartition, TransactionQuestion, TransactionReport, Verification,
 };
 
@@ -33,6 +33,7 @@ fn questions() {
     let producer = ProducerEpoch { id: 7, epoch: 2 };
     let to = TopicPartition { topic: TopicId([7; 16]), partition: PartitionIndex(1) };
     let participants = Participants { partitions: [to].into(), groups: ["readers".to_owned()].into() };
+    let consent = Consent { id: "till".to_owned(), producer, number: 300, participants: participants.clone() };
     let verification = Verification { id: "till".to_owned(), producer, participants, adds: true };
     let marker = |outcome| Marker { producer, end: End { number: 300, outcome, next_epoch: 3 } };
     let markers = [Outcome::Abort, Outcome::Commit].map(|outcome| AddressedMarker {
@@ -50,6 +51,7 @@ fn questions() {
                 list(TransactionFilter::Id("till".to_owned())), list(TransactionFilter::Keys([KEY].into()));
             Abort: TransactionQuestion::Abort { id: "till".to_owned(), number: 300 };
             Open: TransactionQuestion::Open(None), TransactionQuestion::Open(Some(GroupId(1024)));
+            Announce: TransactionQuestion::Announce(consent);
         });
     });
 }
@@ -86,6 +88,7 @@ fn answers() {
             List: TransactionAnswer::List(ShardTransactions { rows: vec![(KEY, report)], is_cut: true });
             Abort: TransactionAnswer::Abort(Ok(())), TransactionAnswer::Abort(Err(TransactionCode::InvalidTxnState));
             Open: TransactionAnswer::Open(vec![open]);
+            Announce: TransactionAnswer::Announce;
         });
     });
 }
@@ -102,7 +105,9 @@ fn the_largest_questions_can_be_decoded() {
     let participants = Participants { partitions: topic_partitions().collect(), groups: [id.clone()].into() };
     let markers = topic_partitions().map(|to| AddressedMarker { to, marker, coordinator_epoch: i32::MAX });
     let keys = numbers().map(|shard| TransactionKey { shard, producer_id: i64::MAX, number: u64::MAX });
+    let consent = Consent { id: id.clone(), producer, number: u64::MAX, participants: participants.clone() };
     for question in [
+        TransactionQuestion::Announce(consent),
         TransactionQuestion::Verify(Verification { id, producer, participants, adds: false }),
         TransactionQuestion::WriteMarkers(markers.collect()),
         TransactionQuestion::List { shard: 0, filter: TransactionFilter::Keys(keys.collect()) },

@@ -9,7 +9,7 @@
 //!    partition tracks its open and aborted transactions in `model::partition::transactions`.
 //! 2. The client's commit or abort is one entry of the shard. The client gets its response once that entry is applied.
 //! 3. The shard's leader sends a *marker* with the outcome to each participant, and retries until the marker is applied
-//!    (`groups::coordinator::markers`). The next request for the same transactional id waits until then.
+//!    (`groups::coordinator::markers`). The next transaction can open meanwhile (ADR 062).
 //! 4. If a transaction stays open, the participant asks the coordinator about it, and aborts it if the coordinator does
 //!    not know it (`old_rows`).
 //!
@@ -20,6 +20,7 @@
 //! Invariant: a request whose outcome is unknown gets an error that makes the client retry.
 mod abandoned;
 mod abort;
+mod consents;
 mod markers;
 mod old_rows;
 mod produce;
@@ -47,6 +48,7 @@ use crate::router::shard::{GroupRequest, TransactionRequest};
 use crate::rpc::transactions::{TransactionAnswer, TransactionQuestion, Verification};
 
 pub use abort::NotAborted;
+pub(super) use consents::Consents;
 pub(super) use old_rows::OldRows;
 pub use produce::TransactionalProduce;
 pub(super) use produce::Unverified;
@@ -234,6 +236,10 @@ impl Groups {
                 let mut open = self.open_transactions_here();
                 open.retain(|partition| only.is_none_or(|log| log == partition.log));
                 TransactionAnswer::Open(open)
+            }
+            TransactionQuestion::Announce(consent) => {
+                self.0.consents.insert(consent);
+                TransactionAnswer::Announce
             }
         })
     }

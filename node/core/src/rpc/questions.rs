@@ -379,7 +379,15 @@ impl Question {
             Self::NamedCursors(_) | Self::CursorMessages { .. } => NAMED,
             Self::ReachedBounds | Self::ActiveConsumers(_) => V18,
             Self::Clients | Self::CloseClient { .. } => V18,
-            Self::Strings(_) | Self::Transactions(_) => V18,
+            Self::Strings(_) => V18,
+            Self::Transactions(Named(question)) => match question {
+                TransactionQuestion::Verify(_)
+                | TransactionQuestion::WriteMarkers(_)
+                | TransactionQuestion::List { .. }
+                | TransactionQuestion::Abort { .. }
+                | TransactionQuestion::Open(_) => V18,
+                TransactionQuestion::Announce(_) => V19,
+            },
             Self::ShareGroup(..) => V18,
             Self::Archiver(Named(question)) => match question {
                 ArchiveQuestion::State | ArchiveQuestion::Probe { .. } | ArchiveQuestion::BeginRound => V18,

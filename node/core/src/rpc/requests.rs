@@ -24,7 +24,7 @@ use super::queues::{QueueStats, SeekTo};
 use super::security::NodeSecurity;
 use super::tools::{self, ChartTarget, DeadLetterRoute, LogState, QueueCursorView, Response, Scanned, Series, Span};
 use super::transactions::{
-    AddressedMarker, PartitionTransactions, ShardTransactions, TransactionAnswer, TransactionFilter,
+    AddressedMarker, Consent, PartitionTransactions, ShardTransactions, TransactionAnswer, TransactionFilter,
     TransactionQuestion, Verification,
 };
 
@@ -263,6 +263,10 @@ requests! {
     Verify { verification: Verification } -> Result<u64, TransactionCode>, Changes within 5_000 ms {
         Question::Transactions(Named(TransactionQuestion::Verify(verification)));
         Answered::Transactions(Report(TransactionAnswer::Verify(number))) => number
+    }
+    AnnounceConsent { consent: Consent } -> (), Changes within 1_000 ms {
+        Question::Transactions(Named(TransactionQuestion::Announce(consent)));
+        Answered::Transactions(Report(TransactionAnswer::Announce)) => ()
     }
     WriteMarkers { markers: Vec<AddressedMarker> } -> Vec<bool>, Changes within 6_000 ms {
         Question::Transactions(Named(TransactionQuestion::WriteMarkers(markers)));

@@ -22,6 +22,8 @@ pub enum TransactionQuestion {
     Abort { id: String, number: u64 },
     /// The open transactions of the partitions that the receiver leads: of all, or of one.
     Open(Option<GroupId>),
+    /// The coordinator tells the leader of a participant that it may take a producer's write. Peer format 19.
+    Announce(Consent),
 }
 
 /// The answer to the [`TransactionQuestion`] of the same name.
@@ -34,6 +36,16 @@ pub enum TransactionAnswer {
     List(ShardTransactions),
     Abort(Result<(), TransactionCode>),
     Open(Vec<PartitionTransactions>),
+    Announce,
+}
+
+/// The coordinator's promise that these participants will get the marker of the transaction `number`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Consent {
+    pub id: String,
+    pub producer: ProducerEpoch,
+    pub number: u64,
+    pub participants: Participants,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,6 +20,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-coordinator-epochs", epochs),
     ("5/log-coordinator-offsets", offsets),
     ("6/log-coordinator-eviction", eviction),
+    ("6/log-coordinator-overlap", overlap),
     ("5/log-coordinator-share-assignment", share_assignment),
 ];
 
@@ -77,6 +78,20 @@ fn eviction(log: &mut Log<'_>) {
         transact(log, [change(id, last_change)]);
     }
     transact(log, [TransactionCommand::EvictIds(victims)]);
+}
+
+/// The second transaction opens before the first is complete, and the third is rejected.
+fn overlap(log: &mut Log<'_>) {
+    let change = |change| TransactionCommand::Change { id: "till".to_owned(), completed: None, change };
+    transact(log, [change(init(None))]);
+
+    for producer in [0, 1, 2].map(producer) {
+        let participants = Participants { partitions: [TOPIC_PARTITION].into(), groups: [who().group].into() };
+        let add = TransactionChange::AddOverlapping { producer, participants };
+        let end =
+            EndTransaction { producer, outcome: Outcome::Commit, raises_epoch: true, number: None, fresh_id: None };
+        transact(log, [add, TransactionChange::End(end)].map(change));
+    }
 }
 
 /// The life of one transactional id: both protocols, retries, fencing and expiration.

@@ -19,7 +19,9 @@ use crate::plan::heal_time;
 use crate::workload::{SharedHistory, now, produce};
 
 /// Between two transactions.
-const PAUSE_MS: Range<u64> = 200..600;
+const PAUSE_MS: Range<u64> = 300..900;
+/// The share of transactions that begin without a pause, and so overlap the markers of the previous one.
+const BACK_TO_BACK_SHARE: f64 = 0.35;
 /// How long after its batches a producer aborts: about as long as their verification takes, or its retransmission.
 const ABORT_DELAY_MS: Range<u64> = 0..150;
 /// How long the network holds a batch that does not race with the abort: some arrive in the next transaction.
@@ -71,7 +73,9 @@ impl Producer {
     }
 
     pub async fn pause(&mut self) {
-        sleep(Duration::from_millis(self.rng.random_range(PAUSE_MS))).await;
+        if !self.rng.random_bool(BACK_TO_BACK_SHARE) {
+            sleep(Duration::from_millis(self.rng.random_range(PAUSE_MS))).await;
+        }
     }
 
     /// Runs a transaction with these records, and with the copier's offset. Returns whether its commit is confirmed.

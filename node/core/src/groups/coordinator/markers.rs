@@ -17,8 +17,8 @@ use super::Coordinator;
 use super::volatile::Alarm;
 use crate::base::Context;
 use crate::base::forwarding::{leader_replaced, node_silent};
-use crate::rpc::requests::WriteMarkers;
-use crate::rpc::transactions::{AddressedMarker, ITEMS_PER_QUESTION};
+use crate::rpc::requests::{AnnounceConsent, WriteMarkers};
+use crate::rpc::transactions::{AddressedMarker, Consent, ITEMS_PER_QUESTION};
 
 /// The delay before markers are sent again.
 const RESEND_DELAY: Duration = Duration::from_millis(50);
@@ -91,11 +91,27 @@ impl Coordinator {
         let now = Instant::now();
         for (outgoing, is_applied) in answers {
             if is_applied {
-                self.marker_applied(outgoing.0, now);
+                self.marker_applied(outgoing.0, outgoing.1.to, now);
             } else {
                 self.send_later(outgoing, now);
             }
         }
+    }
+}
+
+/// Sends a consent once to the other nodes that lead `receivers`. A node that misses it asks for a verification.
+pub(super) fn send_consent(coordinator: &Coordinator, consent: &Consent, receivers: &BTreeSet<TopicPartition>) {
+    let image = coordinator.context.image.borrow().clone();
+    let mut nodes: BTreeSet<NodeId> = receivers.iter().filter_map(|to| coordinator.receiver(&image, *to)).collect();
+    nodes.remove(&coordinator.context.node);
+
+    for node in nodes {
+        let context = coordinator.context.clone();
+        let request = AnnounceConsent { consent: consent.clone() };
+        coordinator.outbox.in_flight.push(Box::pin(async move {
+            let _may_be_lost = context.peers.request(node, request).await;
+            Answers::new()
+        }));
     }
 }
 

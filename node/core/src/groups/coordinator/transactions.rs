@@ -1,23 +1,25 @@
 //! The leader's part in a shard's transactions: admits requests, holds them while markers are on their way, and
 //! proposes timeouts, completions and the expiry of ids. All of it follows from the machine, so a new leader continues.
 //! Invariants: a completion is proposed only when every marker is applied; a timeout may come late, but never early.
-use std::collections::{BTreeMap, BTreeSet};
+mod overlap;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use model::assign::TopicPartition;
 use model::config::{LATE_END_GUARD, TRANSACTIONAL_ID_EXPIRATION};
 use model::coordinator::transaction::{
-    Changed, Marker, Participants, PendingCommit, Transaction, TransactionChange, TransactionCode, TransactionCommand,
+    Changed, Participants, PendingCommit, Transaction, TransactionChange, TransactionCode, TransactionCommand,
 };
 use model::coordinator::{Command, CoordinatorMachine, Reply};
 use model::named::Named;
 use model::planted::{self, Bug};
-use model::transaction::{Outcome, ProducerEpoch};
+use model::transaction::{Outcome, Participant, ProducerEpoch};
 use tokio::time::Instant;
 
 use super::late_requests::ProducerConnections;
 use super::timers::{RETRY, milliseconds};
-use super::volatile::Alarm;
+use super::volatile::{Alarm, Alarms};
 use super::{After, Coordinator, rejected_ends};
 use crate::base::epoch_of;
 use crate::peer::clock::TOLERANCE_MS;
@@ -38,6 +40,9 @@ pub(super) struct Admitted {
     request: TransactionRequest,
     pub(super) reply_to: ReplySender<Changed>,
     held_until: Instant,
+    /// The result of an `Add` that is applied, and whose response may have to wait for markers.
+    added: Option<Changed>,
+    is_announced: bool,
 }
 
 /// What the leader knows beyond the machine, by transactional id.
@@ -59,15 +64,31 @@ struct Timer {
     due: Instant,
 }
 
-/// A transaction whose markers are on their way.
+/// The one or two transactions of an id whose markers are on their way.
+#[derive(Default)]
 struct Ending {
+    /// Of the later transaction.
     number: u64,
-    markers_left: usize,
+    /// By participant, oldest first. Only the first marker is sent, because a participant needs them in order.
+    markers_left: BTreeMap<TopicPartition, VecDeque<AddressedMarker>>,
     /// Oldest first.
     held: Vec<Admitted>,
 }
 
 impl Transactions {
+    fn can_hold(&self, admitted: &Admitted, now: Instant) -> bool {
+        let ending = self.ending.get(&admitted.request.id);
+        now < admitted.held_until && ending.is_some_and(|ending| ending.held.len() < HELD_MAX)
+    }
+
+    /// Requires `can_hold`.
+    fn hold(&mut self, admitted: Admitted, alarms: &mut Alarms) {
+        if let Some(ending) = self.ending.get_mut(&admitted.request.id) {
+            alarms.set(admitted.held_until, Alarm::Held(admitted.request.id.clone()));
+            ending.held.push(admitted);
+        }
+    }
+
     pub(super) fn deny_held(self) {
         for admitted in self.ending.into_values().flat_map(|ending| ending.held) {
             After::Transaction(admitted).deny(&CoordinatorError::NotCoordinator);
@@ -108,7 +129,10 @@ impl Coordinator {
         }
 
         let now = Instant::now();
-        self.hold_or_queue(Admitted { request, reply_to, held_until: now + HOLD_TIMEOUT }, now);
+        let held_until = now + HOLD_TIMEOUT;
+        let mut admitted = Admitted { request, reply_to, held_until, added: None, is_announced: false };
+        overlap::announce(self, &mut admitted);
+        self.hold_or_queue(admitted, now);
     }
 
     /// Whether the request may be a late one (`late_requests`).
@@ -149,24 +173,29 @@ impl Coordinator {
             }
         }
 
+        // Apply would drop the offsets of the previous transaction, whose commit marker may be on its way.
+        let open = self.read(|machine| machine.open_number(pending.producer.id)).flatten();
+        if open.is_some_and(|open| open < pending.begin.number) {
+            return drop(reply_to.send(Err(TransactionCode::ConcurrentTransactions.into())));
+        }
+
         let who = pending.commit.who.clone();
         self.queue_transaction(TransactionCommand::CommitOffsets(pending), After::Run(Some(who), reply_to));
     }
 
     fn hold_or_queue(&mut self, admitted: Admitted, now: Instant) {
-        let id = admitted.request.id.clone();
-        match self.transactions.ending.get_mut(&id) {
-            Some(ending) if now < admitted.held_until && ending.held.len() < HELD_MAX => {
-                self.alarms.set(admitted.held_until, Alarm::Held(id));
-                ending.held.push(admitted);
-            }
-            _ => {
-                let completed = self.transactions.delivered.get(&id).copied();
-                let change = admitted.request.change.clone();
-                let command = TransactionCommand::Change { id, completed, change };
-                self.queue_transaction(command, After::Transaction(admitted));
-            }
+        if let Some(changed) = admitted.added {
+            return overlap::respond(self, admitted, changed, now);
         }
+        let overlapping = overlap::change(self, &admitted.request);
+        if overlapping.is_none() && self.transactions.can_hold(&admitted, now) {
+            return self.transactions.hold(admitted, &mut self.alarms);
+        }
+
+        let id = admitted.request.id.clone();
+        let completed = self.transactions.delivered.get(&id).copied();
+        let change = overlapping.unwrap_or_else(|| admitted.request.change.clone());
+        self.queue_transaction(TransactionCommand::Change { id, completed, change }, After::Transaction(admitted));
     }
 
     /// Leaves the answer to the machine for the requests that have waited long enough.
@@ -191,6 +220,9 @@ impl Coordinator {
     ) {
         let TransactionRequest { id, change, connection } = &admitted.request;
         self.transaction_changed(id, now);
+        if let (TransactionChange::Add { .. }, Ok(changed)) = (change, changed) {
+            return overlap::respond(self, admitted, changed, now);
+        }
         if let (TransactionChange::Init(_), Ok(_), Some(connection)) = (change, changed, connection) {
             self.transactions.connections.insert(id.clone(), ProducerConnections::using(*connection));
         }
@@ -257,22 +289,34 @@ impl Coordinator {
         self.queue_transaction(command, After::TimedOut(id));
     }
 
-    /// Puts the markers of a newly decided transaction into the outbox, and returns the decision.
+    /// Puts the markers of the id's newly decided transactions into the outbox, and returns the latest decision.
     fn begin_markers(&mut self, id: &str) -> Option<Outcome> {
-        let marker: Marker = self.read_transaction(id, Transaction::marker).flatten()?;
-        let number = marker.end.number;
-        if self.transactions.ending.contains_key(id) || self.transactions.delivered.get(id) == Some(&number) {
-            return None;
-        }
+        let sending = self.transactions.ending.get(id).map(|ending| ending.number);
+        let begun = sending.or(self.transactions.delivered.get(id).copied());
+        let decided: Vec<Transaction> = self.read_transaction(id, |known| {
+            known.with_predecessor().filter(|one| one.marker().is_some() && Some(one.number) > begun).cloned().collect()
+        })?;
 
-        let receivers = self.receivers(self.read_transaction(id, |known| known.participants.clone())?)?;
-        let ending = Ending { number, markers_left: receivers.len(), held: Vec::new() };
-        self.transactions.ending.insert(id.to_owned(), ending);
         let coordinator_epoch = epoch_of(self.term.unwrap_or(0));
-        for to in receivers {
-            self.outbox.fresh.push((id.to_owned(), AddressedMarker { to, marker, coordinator_epoch }));
+        let mut outcome = None;
+        for transaction in decided {
+            let marker = transaction.marker()?;
+            let mut receivers = self.receivers(transaction.participants)?;
+            receivers.extend(self.receivers(transaction.inherited)?);
+
+            let ending = self.transactions.ending.entry(id.to_owned()).or_default();
+            ending.number = marker.end.number;
+            for to in receivers {
+                let addressed = AddressedMarker { to, marker, coordinator_epoch };
+                let left = ending.markers_left.entry(to).or_default();
+                if left.is_empty() {
+                    self.outbox.fresh.push((id.to_owned(), addressed));
+                }
+                left.push_back(addressed);
+            }
+            outcome = Some(marker.end.outcome);
         }
-        Some(marker.end.outcome)
+        outcome
     }
 
     /// The partitions, and the shards of the groups.
@@ -286,10 +330,16 @@ impl Coordinator {
         Some(receivers)
     }
 
-    pub(super) fn marker_applied(&mut self, id: String, now: Instant) {
+    pub(super) fn marker_applied(&mut self, id: String, to: TopicPartition, now: Instant) {
         let Some(ending) = self.transactions.ending.get_mut(&id) else { return };
-        ending.markers_left -= 1;
-        if ending.markers_left == 0
+        let Some(left) = ending.markers_left.get_mut(&to) else { return };
+        left.pop_front();
+        if let Some(&next) = left.front() {
+            return self.send_markers(vec![(id, next)], now);
+        }
+
+        ending.markers_left.remove(&to);
+        if ending.markers_left.is_empty()
             && let Some(Ending { number, held, .. }) = self.transactions.ending.remove(&id)
         {
             self.transactions.delivered.insert(id, number);
@@ -308,8 +358,9 @@ impl Coordinator {
         let delivered = &mut self.transactions.delivered;
         if !delivered.is_empty() {
             self.local.raft().coordinator(|machine| {
-                let decided = |id: &str| Some(machine.transaction(id)?.marker()?.end.number);
-                delivered.retain(|id, number| decided(id) == Some(*number));
+                delivered.retain(|id, number| {
+                    machine.transaction(id).is_some_and(|known| known.markers().any(|one| one.end.number == *number))
+                });
             });
             self.await_completion(now);
         }
@@ -330,6 +381,8 @@ impl Coordinator {
         };
         let mut delivered = Vec::from_iter(self.transactions.delivered.clone());
         delivered.retain(|(id, _)| !carried.contains(id));
+        // A predecessor is completed by its successor's next command, which a separate entry would only delay.
+        delivered.retain(|(id, number)| self.read_transaction(id, |known| known.number) == Some(*number));
 
         for some in delivered.chunks(COMPLETIONS_PER_COMMAND) {
             self.queue_transaction(TransactionCommand::Complete(some.to_vec()), After::Nothing);

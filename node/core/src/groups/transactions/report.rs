@@ -207,7 +207,13 @@ impl Groups {
         let none = Participants::default();
         let mut rows = Vec::new();
         let mut bytes = 0;
-        for (id, known) in machine.transactions() {
+        // A participant aborts a transaction whose key is missing, so a lookup by key must also find predecessors.
+        let is_by_key = matches!(filter, TransactionFilter::Keys(_));
+        let candidates = machine.transactions().flat_map(|(id, latest)| {
+            let predecessor = latest.predecessor.as_deref().filter(|_| is_by_key);
+            predecessor.into_iter().chain([latest]).map(move |known| (id, known))
+        });
+        for (id, known) in candidates {
             // An end that uses up the epochs has given the id a new producer already.
             let writer = known.marker().map_or(known.producer, |marker| marker.producer);
             let key = TransactionKey { shard, producer_id: writer.id, number: known.number };

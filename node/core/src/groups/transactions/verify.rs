@@ -5,21 +5,25 @@ use model::coordinator::CoordinatorMachine;
 use model::coordinator::transaction::TransactionChange;
 use model::transaction::{Begin, digest};
 
-use super::TransactionError;
+use super::{TransactionError, consents};
 use crate::groups::{CoordinatorError, Groups, read_confirmed};
 use crate::rpc::requests::Verify;
 use crate::rpc::transactions::Verification;
 
 impl Groups {
-    /// Asks the id's coordinator, wherever that is.
+    /// Asks the id's coordinator, wherever that is, unless its consent arrives first.
     pub(super) async fn verify(&self, verification: Verification) -> Result<Begin, TransactionError> {
         let id = &verification.id;
         let (_, shard) = self.image().shard_of(id).ok_or(TransactionError::Unverified)?;
         let coordinator = self.shard(id).ok_or(TransactionError::Unverified)?;
         let digest = digest(id);
 
-        let answer = self.ask_leader(coordinator, Verify { verification }).await;
-        let number = answer.map_err(|_| TransactionError::Unverified)??;
+        let request = Verify { verification: verification.clone() };
+        let number = tokio::select! {
+            biased;
+            Some(number) = consents::announced(self, &verification) => number,
+            answer = self.ask_leader(coordinator, request) => answer.map_err(|_| TransactionError::Unverified)??,
+        };
         Ok(Begin { number, shard: shard.0, digest })
     }
 
