@@ -53,7 +53,7 @@ bugs! {
     SnapshotWithoutProducers = "the checkpoint that a new replica gets lacks the producers (retries are appended again after failover)",
     RetentionBoundary = "retention deletes one segment more than the limit allows (off by one at the boundary)",
     SessionForgetsChange = "a fetch session leaves out a partition whose high watermark the client knows, with the records it has not had",
-    FollowerResetsOffset = "a follower reports an offset beyond its own end as out of range (the consumer resets its position)",
+    FollowerResetsOffset = "a follower reports an offset outside its own log as out of range (the consumer resets its position)",
     SessionKeepsOffset = "a fetch session goes on from the offset it began with, whatever the client asks for then",
     SleepUnasked = "a leader and its followers fall asleep whatever their logs hold, committed or not",
     DeathUnnoticed = "a sleeping replica does not notice that its leader's node has died or restarted",

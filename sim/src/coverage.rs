@@ -55,6 +55,8 @@ pub const SOMETIMES: &[&str] = &[
     "entries dead-lettered",
     "entries stored compressed",
     "entry deleted by its last group",
+    "follower sent a consumer back",
+    "follower served a consumer",
     "former password refused",
     "group leader died between join and sync",
     "job of the library dead-lettered",

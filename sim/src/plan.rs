@@ -43,6 +43,8 @@ pub const MACHINES: u32 = 4;
 pub const JOINER: u32 = 4;
 /// The rack of each node in a run that loses a rack. The first rack holds a majority of the founders.
 pub const RACKS: [&str; 5] = ["a", "a", "b", "b", "c"];
+/// The rack of each node in all other runs. Racks of one node do not affect the placement of replicas.
+pub const OWN_RACKS: [&str; MACHINES as usize] = ["a", "b", "c", "d"];
 /// The Kafka port of every node.
 pub const KAFKA_PORT: u16 = 9092;
 /// The AMQP port of every node.

@@ -19,6 +19,7 @@ pub mod process;
 pub mod produce;
 pub mod queues;
 mod quotas;
+mod racks;
 pub mod read;
 pub mod shares;
 pub mod sticky;
@@ -191,6 +192,7 @@ fn spawn_log(nodes: u32, history: &SharedHistory, rng: &mut SmallRng, tasks: &mu
     }
     tasks.spawn_local(read::follow::tail(nodes, history.clone(), workload_end()));
     tasks.spawn_local(read::tail(nodes, history.clone(), workload_end()));
+    tasks.spawn_local(read::in_racks(nodes, history.clone()));
     tasks.spawn_local(read::replay(nodes, history.clone(), REPLAY_FROM, workload_end()));
 }
 

@@ -31,7 +31,7 @@ use crate::net::{CLIENTS, Network};
 use crate::objects::SimObjects;
 use crate::operator::{RoomCall, RoomCalls};
 use crate::plan::{
-    HEAL_MS, MACHINES, NODES, RACKS, SECRETS, has_secret, heal_time, level_before_upgrade, set_heal_time,
+    HEAL_MS, MACHINES, NODES, OWN_RACKS, RACKS, SECRETS, has_secret, heal_time, level_before_upgrade, set_heal_time,
 };
 use crate::probe::Probe;
 use crate::process::Order;
@@ -110,6 +110,7 @@ impl World {
     fn new(seed: u64, schedule: &Schedule, history: SharedHistory) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let has_racks = schedule.setup.lasting == Some(LastingFault::LostRack);
+        let racks: &[&'static str] = if has_racks { &RACKS } else { &OWN_RACKS };
         let count = if has_racks { RACKS.len() as u32 } else { MACHINES };
         let disks = Disks::new(count, &mut rng);
         let network = Network::new(&mut rng);
@@ -134,9 +135,7 @@ impl World {
         };
         for machine in &mut world.machines {
             machine.has_nats = schedule.has(Workload::Nats) || schedule.setup.lasting.is_some();
-            if has_racks {
-                machine.rack = Some(RACKS[machine.node as usize - 1]);
-            }
+            machine.rack = Some(racks[machine.node as usize - 1]);
             if let Some(objects) = &objects {
                 machine.archive_to(objects);
             }

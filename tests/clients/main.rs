@@ -11,6 +11,7 @@ mod nats;
 mod oauth;
 mod order;
 mod quotas;
+mod racks;
 mod redis;
 mod shares;
 mod streams;

@@ -14,6 +14,7 @@ mod metadata;
 mod migration;
 mod produce;
 mod quotas;
+mod racks;
 mod reassign;
 mod shares;
 mod three;

@@ -1,6 +1,7 @@
 //! Three readers: one follows the topics during the faults, one replays them repeatedly, and one reads everything at
 //! the end. They check what a client may rely on: the high watermark and the log start never go back, a record once
 //! read never changes, and the end offset covers everything acknowledged before the request.
+//! A fourth reader fetches from followers, whose bounds may be late.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use wire::kafka::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, Off
 
 use super::client::Client;
 use super::process::Process;
+use super::racks::RackRouter;
 use super::{PAUSE, SharedHistory, now};
 use crate::checker::end_linearizable::Known;
 use crate::history::operation::Action;
@@ -40,6 +42,8 @@ const FETCH_BYTES: i32 = 64 << 10;
 /// Pause between two rounds of a reader.
 const PAUSES: u32 = 2;
 const REPLAY_PAUSES: u32 = 5;
+/// The reader in the racks seeks to the beginning after this many rounds.
+const REWIND_ROUNDS: u32 = 7;
 
 /// The result of one fetch of one partition.
 enum Fetched {
@@ -81,6 +85,15 @@ impl Reader {
     async fn read(&mut self, partition: Partition) -> anyhow::Result<usize> {
         let from = self.next.get(&partition).copied().unwrap_or(0);
         let fetched = self.fetch(partition, from).await?;
+        self.go_on(partition, from, fetched).await
+    }
+
+    async fn read_in_rack(&mut self, router: &mut RackRouter, partition: Partition) -> anyhow::Result<usize> {
+        let from = self.next.get(&partition).copied().unwrap_or(0);
+        let answer = router.fetch(&mut self.client, partition, |epoch| fetch_request(partition, from, epoch)).await?;
+        // The previous response may have come from a replica that is further ahead.
+        self.bounds.remove(&partition);
+        let fetched = self.fetched(partition, from, 0, answer)?;
         self.go_on(partition, from, fetched).await
     }
 
@@ -295,6 +308,25 @@ pub async fn tail(nodes: u32, history: SharedHistory, until: Duration) {
             }
         }
         tokio::time::sleep(PAUSES * PAUSE).await;
+    }
+}
+
+/// Follows all partitions through the replicas in its rack, until healing. `ReadStays` finds an uncommitted record.
+pub async fn in_racks(nodes: u32, history: SharedHistory) {
+    let mut router = RackRouter::new(history.clone());
+    let mut reader = Reader::new(5, nodes, history);
+    let mut rounds: u32 = 0;
+    while now() < heal_time() {
+        for partition in partitions() {
+            if reader.read_in_rack(&mut router, partition).await.is_err() {
+                reader.failed();
+            }
+        }
+        rounds += 1;
+        if rounds.is_multiple_of(REWIND_ROUNDS) {
+            reader.next.clear();
+        }
+        tokio::time::sleep(REPLAY_PAUSES * PAUSE).await;
     }
 }
 

@@ -12,7 +12,8 @@ use wire::kafka::batch::{BatchBuilder, Record, read_batches};
 
 use super::client::Client;
 use super::produce::{PRODUCE_VERSION, outcome, request};
-use super::read::{EARLIEST, FETCH_VERSION, LIST_OFFSETS_VERSION, fetch_request, fetched_partition, offsets_request};
+use super::racks::RackRouter;
+use super::read::{EARLIEST, LIST_OFFSETS_VERSION, fetch_request, offsets_request};
 use super::{PAUSE, SharedHistory, now};
 use crate::history::table::{Entry, Table};
 use crate::history::{Partition, Place};
@@ -99,16 +100,15 @@ fn entry_of(record: &Record) -> Option<Entry> {
 
 struct Reader {
     client: Client,
+    router: RackRouter,
     history: SharedHistory,
 }
 
 impl Reader {
     /// Fetches from `from` on. Returns the records, the next offset and the high watermark.
     async fn read(&mut self, partition: Partition, from: i64) -> anyhow::Result<(BTreeMap<i64, Entry>, i64, i64)> {
-        let leader = self.client.leader(partition).await?;
-        let answer =
-            self.client.call_leader(leader, FETCH_VERSION, &fetch_request(partition, from, leader.epoch)).await?;
-        let answer = fetched_partition(answer)?;
+        let request = |epoch| fetch_request(partition, from, epoch);
+        let answer = self.router.fetch(&mut self.client, partition, request).await?;
         if answer.error_code != 0 {
             self.client.forget_leaders();
             anyhow::bail!("fetch error {}", answer.error_code);
@@ -169,7 +169,8 @@ impl Reader {
 /// Follows the topic until the producers stop, and then to its end. Starts late, so that it reads relocated records.
 pub async fn follow(nodes: u32, history: SharedHistory, from: Duration, until: Duration) {
     tokio::time::sleep(from.saturating_sub(now())).await;
-    let mut reader = Reader { client: Client::new(nodes, 3), history: history.clone() };
+    let mut reader =
+        Reader { client: Client::new(nodes, 3), router: RackRouter::new(history.clone()), history: history.clone() };
     let mut next: BTreeMap<Partition, i64> = partitions().map(|partition| (partition, 0)).collect();
     let mut at_the_end = false;
     while !at_the_end {
@@ -195,7 +196,8 @@ pub async fn follow(nodes: u32, history: SharedHistory, from: Duration, until: D
 
 /// Reads every partition from its beginning again and again until `until`, and once more when all is over.
 pub async fn everything(nodes: u32, history: SharedHistory, until: Duration) {
-    let mut reader = Reader { client: Client::new(nodes, 4), history: history.clone() };
+    let mut reader =
+        Reader { client: Client::new(nodes, 4), router: RackRouter::new(history.clone()), history: history.clone() };
     loop {
         let last = now() >= until;
         for partition in partitions() {

@@ -176,7 +176,7 @@ impl Log {
     /// (-1, -1) if there is none.
     ///
     /// # Errors
-    /// Not the leader, or epoch checks on `current_leader_epoch`.
+    /// Not the leader, epoch checks on `current_leader_epoch`, or the deadline.
     pub async fn epoch_end(
         &self,
         partition: PartitionRef,
@@ -185,6 +185,16 @@ impl Log {
     ) -> Result<(i32, i64), Error> {
         let local = self.led_with_end(partition, current_leader_epoch).await?;
         let Ok(term) = u64::try_from(epoch) else { return Ok((-1, -1)) };
+        let mark = local.raft().mark();
+        if term >= mark.term {
+            // A follower may have served entries that are not applied here yet. Its consumer would take a lower end
+            // for a truncation, and move its position back.
+            let mut applied = local.raft().applied();
+            let caught_up = applied.wait_for(|index| Some(*index) >= mark.committed);
+            if !tokio::time::timeout(DEADLINE, caught_up).await.is_ok_and(|index| index.is_ok()) {
+                return Err(Error::Timeout);
+            }
+        }
         let end = local.raft().partition(|machine| machine.epoch_end(term)).flatten();
         Ok(end.map_or((-1, -1), |(term, offset)| (crate::base::epoch_of(term), offset)))
     }

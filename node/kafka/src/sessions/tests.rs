@@ -271,3 +271,13 @@ async fn a_new_last_stable_offset_is_news() {
     assert_eq!(go_on(&sessions, &request(id, 1, &[]), moved).1, [0]);
     assert!(go_on(&sessions, &request(id, 2, &[]), moved).1.is_empty());
 }
+
+#[tokio::test]
+async fn every_redirect_is_sent_although_the_offsets_are_unchanged() {
+    let sessions = sessions(BOUNDS);
+    let id = begun(&sessions, &[0]);
+    let redirect = |partition| FetchedPartition { preferred_read_replica: 2, ..read(partition, 0, 5) };
+    for epoch in 1..=2 {
+        assert_eq!(go_on(&sessions, &request(id, epoch, &[]), redirect).1, [0]);
+    }
+}

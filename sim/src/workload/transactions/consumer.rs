@@ -16,7 +16,8 @@ use crate::history::Partition;
 use crate::history::transactions::{Reader, RecordId};
 use crate::plan::{BALANCES, heal_time};
 use crate::workload::client::Client;
-use crate::workload::read::{FETCH_VERSION, fetch_request, fetched_partition};
+use crate::workload::racks::RackRouter;
+use crate::workload::read::fetch_request;
 use crate::workload::{SharedHistory, now};
 
 const READ_COMMITTED: i8 = 1;
@@ -41,12 +42,13 @@ pub struct Page {
 pub struct Consumer {
     reader: Reader,
     client: Client,
+    router: RackRouter,
     history: SharedHistory,
 }
 
 impl Consumer {
     pub fn new(reader: Reader, history: SharedHistory) -> Self {
-        Self { reader, client: new_client(), history }
+        Self { reader, client: new_client(), router: RackRouter::new(history.clone()), history }
     }
 
     /// Never ends. Sometimes reads the compacted topic again from its start, as an application restores its state.
@@ -69,14 +71,13 @@ impl Consumer {
 
     pub async fn fetch(&mut self, topic: &'static str, from: i64) -> anyhow::Result<Page> {
         let partition = Partition { topic, index: 0 };
-        let leader = self.client.leader(partition).await?;
-        let request = FetchRequest {
+        let request = |epoch| FetchRequest {
             isolation_level: READ_COMMITTED,
             max_bytes: FETCH_BYTES,
             max_wait_ms: WAIT_MS,
-            ..fetch_request(partition, from, leader.epoch)
+            ..fetch_request(partition, from, epoch)
         };
-        let data = fetched_partition(self.client.call_leader(leader, FETCH_VERSION, &request).await?)?;
+        let data = self.router.fetch(&mut self.client, partition, request).await?;
         if data.error_code != 0 {
             self.client.forget_leaders();
             anyhow::bail!("fetch error {}", data.error_code);
