@@ -16,7 +16,7 @@ mod transaction_ends;
 mod users;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -141,7 +141,8 @@ fn latency() -> Histogram {
 /// The typed metrics of one node; share it as `Arc<Metrics>`.
 pub struct Metrics {
     registry: Registry,
-    topics_labelled: Mutex<BTreeSet<String>>,
+    /// The topics that have their own label. Each `TopicTraffic` of a topic shares the topic's `Arc`.
+    topics_labelled: Mutex<BTreeMap<String, Arc<()>>>,
     /// Requests and their seconds, by API.
     pub requests: Family<ApiLabel, Histogram, Latency>,
     /// Errors answered, by API.
@@ -245,6 +246,8 @@ pub struct TopicTraffic {
     pub fetched_bytes: Counter,
     /// See [`Traffic::fetched_batches`].
     pub fetched_batches: Counter,
+    /// Keeps the topic's label in use.
+    _label: Option<Arc<()>>,
 }
 
 impl TopicTraffic {
@@ -454,6 +457,7 @@ impl Metrics {
 
     /// The text of `/metrics` (OpenMetrics 1.0).
     pub fn encode(&self) -> String {
+        self.release_topic_labels();
         let mut out = String::new();
         match text::encode(&mut out, &self.registry) {
             Ok(()) => out,
@@ -463,17 +467,40 @@ impl Metrics {
 
     /// The bounded label of a topic.
     pub fn topic(&self, name: &str) -> TopicLabel {
-        TopicLabel { topic: labels::admit(&mut self.topics_labelled.lock(), name) }
+        let shown = if self.topics_labelled.lock().contains_key(name) { name } else { labels::OTHERS };
+        TopicLabel { topic: shown.to_owned() }
     }
 
-    /// The counters of a topic, for callers that want to avoid a lookup per update.
+    /// Removes the series of the topics that have no replica on this node, which frees their labels for new topics.
+    fn release_topic_labels(&self) {
+        let Traffic { produced_bytes, produced_records, fetched_bytes, fetched_batches, .. } = &self.traffic;
+        self.topics_labelled.lock().retain(|topic, holders| {
+            let is_used = Arc::strong_count(holders) > 1;
+            if !is_used {
+                let label = TopicLabel { topic: topic.clone() };
+                for family in [produced_bytes, produced_records, fetched_bytes, fetched_batches] {
+                    family.remove(&label);
+                }
+            }
+            is_used
+        });
+    }
+
+    /// The counters of a topic. They are reported for as long as the result or one of its clones exists.
     pub fn traffic_of(&self, topic: &str) -> TopicTraffic {
+        self.release_topic_labels();
+        let mut labelled = self.topics_labelled.lock();
+        let fits = labelled.len() < labels::LABELLED_MAX || labelled.contains_key(topic);
+        let held = (fits && topic != labels::OTHERS).then(|| labelled.entry(topic.to_owned()).or_default().clone());
+        drop(labelled);
+
         let label = self.topic(topic);
         TopicTraffic {
             produced_bytes: self.traffic.produced_bytes.get_or_create_owned(&label),
             produced_records: self.traffic.produced_records.get_or_create_owned(&label),
             fetched_bytes: self.traffic.fetched_bytes.get_or_create_owned(&label),
             fetched_batches: self.traffic.fetched_batches.get_or_create_owned(&label),
+            _label: held,
         }
     }
 

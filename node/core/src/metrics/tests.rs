@@ -3,13 +3,23 @@
 use super::*;
 
 #[test]
-fn topic_labels_are_bounded() {
+fn topic_labels_are_bounded_and_freed_with_the_last_replica() {
     let metrics = Metrics::new();
+    let mut replicas = Vec::new();
     for topic in 0..TOPICS_LABELLED_MAX {
+        replicas.push(metrics.traffic_of(&format!("t{topic}")));
         assert_ne!(metrics.topic(&format!("t{topic}")).topic, "other");
     }
+    let _unlabelled = metrics.traffic_of("one-more");
     assert_eq!(metrics.topic("one-more").topic, "other");
     assert_eq!(metrics.topic("t7").topic, "t7");
+
+    let _second_replica = metrics.traffic_of("t7");
+    drop(replicas);
+    let _new = metrics.traffic_of("new");
+    let page = metrics.encode();
+    let shown = ["t6", "t7", "new", "other"].map(|topic| page.contains(&format!("{{topic=\"{topic}\"}}")));
+    assert_eq!(shown, [false, true, true, true]);
 }
 
 #[test]
@@ -28,7 +38,8 @@ fn the_users_beyond_the_labels_share_one() {
 fn encodes_what_was_observed() {
     let metrics = Metrics::new();
     metrics.requests.get_or_create(&ApiLabel { protocol: "kafka", api: "Produce".into() }).observe(0.002);
-    metrics.traffic.produced_bytes.get_or_create(&metrics.topic("orders")).inc_by(42);
+    let orders = metrics.traffic_of("orders");
+    orders.produced_bytes.inc_by(42);
     let text = metrics.encode();
     assert!(text.contains("flotilla_request_seconds_count{protocol=\"kafka\",api=\"Produce\"} 1"), "{text}");
     assert!(text.contains("flotilla_produced_bytes_total{topic=\"orders\"} 42"), "{text}");
@@ -109,7 +120,8 @@ fn alerts_and_dashboards_name_metrics_that_exist() {
     let metrics = Metrics::with_store(Arc::default());
     let (group, topic) = ("g".to_owned(), "t".to_owned());
     let api = ApiLabel { protocol: "kafka", api: "Produce".into() };
-    drop((metrics.requests.get_or_create(&api), metrics.request_errors.get_or_create(&api), metrics.traffic_of("t")));
+    drop((metrics.requests.get_or_create(&api), metrics.request_errors.get_or_create(&api)));
+    let _replica = metrics.traffic_of("t");
     drop(metrics.lags.lost.get_or_create(&GroupTopicLabel { group: group.clone(), topic: topic.clone() }));
     let label = LagLabel { group: group.clone(), topic, partition: 0 };
     drop((metrics.lags.records.get_or_create(&label), metrics.lags.seconds.get_or_create(&label)));

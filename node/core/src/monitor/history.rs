@@ -180,6 +180,30 @@ fn merge(mut shares: Vec<Series>, span: Span) -> Series {
 }
 
 impl Monitor {
+    /// Frees the history of deleted subjects. Short-lived queues would otherwise leave no room for new subjects.
+    pub(super) fn forget_deleted_subjects(&self) {
+        let image = self.image();
+        let mut subjects: Vec<ChartTarget> = self.history.lock().tracks.keys().cloned().collect();
+        subjects.retain(|subject| match subject {
+            ChartTarget::Cluster => false,
+            ChartTarget::Group(name) => self.has_group(&image, name) == Some(false),
+            ChartTarget::Queue(log) => image.placed(*log).is_none(),
+            ChartTarget::Topic(topic) => image.topic_by_id(*topic).is_none(),
+        });
+
+        let mut history = self.history.lock();
+        for subject in &subjects {
+            history.tracks.remove(subject);
+        }
+    }
+
+    /// Returns `None` if this node has no replica of the group's shard.
+    fn has_group(&self, image: &Image, name: &str) -> Option<bool> {
+        let (topic, index) = image.shard_of(name)?;
+        let shard = self.router.local(image.topic_by_id(topic)?.partition(index)?.group)?;
+        shard.raft().coordinator(|machine| machine.group(name).is_some())
+    }
+
     pub async fn history(&self, subject: ChartTarget, span: Span) -> Series {
         let shares = self.ask_all(requests::History { subject, span }).await;
         let lacks_node = shares.len() < self.image().nodes.len();

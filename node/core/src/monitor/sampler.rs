@@ -133,6 +133,7 @@ impl Monitor {
             self.sample_leaderless(&mut sample);
             self.sample_consumers(&mut sample).await;
 
+            self.forget_deleted_subjects();
             let mut history = self.history.lock();
             history.record(slot, &sample.points);
             sample.gaps.iter().for_each(|subject| history.record_gap(slot, subject));
