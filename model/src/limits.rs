@@ -156,6 +156,9 @@ pub const CHECKPOINTS_KEPT: u64 = 256;
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
 /// `producer.id.expiration.ms`, default of Kafka: sequences of a producer silent for a day are forgotten.
 pub const PRODUCER_EXPIRATION_MS: i64 = 24 * 60 * 60 * 1000;
+/// Forgetting a producer is harmless once it has stopped retrying. By default, Java's producer retries for two minutes,
+/// and librdkafka for five.
+pub const PRODUCER_RETRY_MS: i64 = 15 * 60 * 1_000;
 /// Producers remembered per partition, about 200 bytes each; the one silent for longest makes room.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Expired producers dropped by one apply, so that no single apply stalls.

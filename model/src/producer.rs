@@ -191,6 +191,24 @@ impl Producers {
         gone
     }
 
+    /// Whether a producer without an open transaction last wrote before `before_ms`.
+    pub fn has_expired(&self, before_ms: i64) -> bool {
+        self.by_age.first().is_some_and(|(last_ts, _)| *last_ts < before_ms)
+    }
+
+    /// Forgets a bounded number of those producers, oldest first. Returns their ids.
+    pub(crate) fn expire(&mut self, before_ms: i64) -> Vec<i64> {
+        let mut gone = Vec::new();
+        while gone.len() < limits::EXPIRED_PER_APPLY_MAX
+            && self.has_expired(before_ms)
+            && let Some((_, id)) = self.by_age.pop_first()
+        {
+            self.by_id.remove(&id);
+            gone.push(id);
+        }
+        gone
+    }
+
     pub fn get(&self, id: i64) -> Option<&Producer> {
         self.by_id.get(&id)
     }

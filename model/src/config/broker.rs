@@ -7,6 +7,7 @@ use super::Support::{Honoured, Kept, Only, ReadOnly};
 use super::{Key, Kind, Rule, key};
 
 pub const TRANSACTION_TIMEOUT_MAX: &str = "transaction.max.timeout.ms";
+pub const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
 
 const MAX32: i64 = i32::MAX as i64;
 const LATER_TIERED: &str = "tiered storage is not supported.";
@@ -126,10 +127,10 @@ pub const BROKER_KEYS: &[Key] = &[
     key("offsets.topic.replication.factor", Int, "3", Range(1, 32767), Honoured,
         "Replication factor of __consumer_offsets."),
     unset("process.roles", List, "Roles of the node: broker and controller."),
-    key("producer.id.expiration.ms", Int, "86400000",
-        UpTo(86_400_000, "sequences are kept for a day, so a later retry could be written twice."),
-        Kept("sequence numbers are always kept for one day."),
-        "How long the sequence numbers of an inactive producer are kept, in milliseconds."),
+    key(PRODUCER_ID_EXPIRATION, Int, "86400000",
+        UpTo(86_400_000, "sequences are kept for a day, so a later retry could be written twice."), Honoured,
+        "How long the sequence numbers of an inactive producer are kept, in milliseconds. The effective value is at \
+         least 15 minutes."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Long, FOREVER, POSITIVE_LONG,
         Kept("a node has only one data directory."),
         "Maximum bytes per second moved between log directories."),

@@ -28,6 +28,7 @@ impl Command {
             Self::Upgrade | Self::Evict(_) | Self::EndLoad(_) | Self::Reader(_) => V5,
             Self::Deadline(_) => V5,
             Self::Ledger(LedgerCommand::Start | LedgerCommand::Purge { .. } | LedgerCommand::Mark { .. }) => V6,
+            Self::ExpireProducers(_) => V6,
             Self::Mirror(_, Named(change)) => change.level(),
             Self::Delete(_) | Self::TrimStep(_) => V5,
             Self::BeginLoad(Named(Outline { start: _, next: _, max_timestamp: _, max_timestamp_offset: _ })) => V5,

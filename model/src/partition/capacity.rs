@@ -5,17 +5,13 @@ use crate::capacity::{self, Fill};
 use crate::limits;
 use crate::stream::capacity::of_stream;
 
-/// Forgetting a producer is harmless once it has stopped retrying. By default, Java's producer retries for two minutes,
-/// and librdkafka for five.
-const PRODUCER_RETRY_MS: i64 = 15 * 60 * 1_000;
-
 /// Counts the unexpired ids of publishers. At the limit, the duplicate window is shorter than configured.
 pub fn of_message_ids(partition: &PartitionMachine, now_ms: i64) -> Fill {
     capacity::MESSAGE_IDS.fill(partition.cursors.message_id_count(now_ms), limits::RECENT_KEYS_MAX)
 }
 
 pub fn of_partition(partition: &PartitionMachine, now_ms: i64) -> Vec<Fill> {
-    let producers = partition.producers().active_since(now_ms.saturating_sub(PRODUCER_RETRY_MS));
+    let producers = partition.producers().active_since(now_ms.saturating_sub(limits::PRODUCER_RETRY_MS));
     let queue_bytes: usize = partition.cursors().map(|(_, cursor)| cursor.bytes()).sum();
     let mut fills = of_stream(partition.stream());
     fills.extend([

@@ -93,6 +93,7 @@ impl PartitionMachine {
                 mirror::apply(self, at, epoch, change, out).map_err(StreamRefusal::Mirror)?;
                 0
             }
+            Command::ExpireProducers(before_ms) => self.transactions.forget(&self.producers.expire(before_ms), out),
             Command::TrimStep(step) => {
                 self.delete_records(context, out, |stream| stream.trim_step(&step, context, rows))?
             }

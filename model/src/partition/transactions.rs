@@ -68,6 +68,17 @@ impl Transactions {
         }
     }
 
+    /// Deletes the rows of forgotten producers, and returns the number of these producers.
+    pub(super) fn forget(&mut self, producer_ids: &[i64], out: &mut Out) -> u64 {
+        for &id in producer_ids {
+            out.writes.push(Write::ProducerGone(id));
+            if self.knows(id) {
+                self.write(Write::TransactionGone(id), out);
+            }
+        }
+        producer_ids.len() as u64
+    }
+
     fn knows(&self, producer_id: i64) -> bool {
         self.open.contains_key(&producer_id) || self.ended.contains_key(&producer_id)
     }
@@ -263,12 +274,7 @@ impl PartitionMachine {
     /// Forgets the silent and the surplus producers, none of which has an open transaction. Returns the deletions.
     pub(super) fn forget_producers(&mut self, at: At) -> Vec<Write> {
         let mut gone = Out::default();
-        for id in self.producers.forget_old(at.leader_ts) {
-            gone.writes.push(Write::ProducerGone(id));
-            if self.transactions.knows(id) {
-                self.transactions.write(Write::TransactionGone(id), &mut gone);
-            }
-        }
+        self.transactions.forget(&self.producers.forget_old(at.leader_ts), &mut gone);
         gone.writes
     }
 

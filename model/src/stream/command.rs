@@ -58,6 +58,9 @@ pub enum Command {
     Ledger(LedgerCommand),
     /// A command of the migration with this epoch. From storage level 6 on.
     Mirror(u64, Named<MirrorChange>),
+    /// Forgets the Kafka producers that last wrote before this time, unless their transaction is open. From storage
+    /// level 6 on.
+    ExpireProducers(i64),
 }
 
 /// A command for the ledger, which counts the messages of the named cursors. Each is safe to repeat.

@@ -20,7 +20,7 @@ impl StreamState {
                 self.is_loading()
             }
             Command::Ledger(command) => matches!(command, LedgerCommand::Purge { .. }) && self.is_loading(),
-            Command::Reader(_) | Command::Mirror(..) => self.is_loading(),
+            Command::Reader(_) | Command::Mirror(..) | Command::ExpireProducers(_) => self.is_loading(),
             Command::Deadline(DeadlineCommand::Renew(_)) => self.limits.is_sealed || self.is_loading(),
             Command::Deadline(DeadlineCommand::Expire(_) | DeadlineCommand::Lift) => false,
             Command::Begin | Command::Keep(_) | Command::Upgrade | Command::BeginLoad(_) | Command::EndLoad(_) => false,

@@ -59,7 +59,7 @@ pub(crate) fn forbids(stream: &StreamState, command: &Command) -> bool {
         Command::Change(_, Change::TakeRanges(take)) => stream.has_head() && !take.messages.is_empty(),
         Command::Change(_, change) => stream.has_head() && matches!(change, Change::Claim(_)),
         Command::Begin | Command::Open { .. } | Command::Keep(_) | Command::Upgrade => false,
-        Command::Reader(_) | Command::Mirror(..) => false,
+        Command::Reader(_) | Command::Mirror(..) | Command::ExpireProducers(_) => false,
     }
 }
 

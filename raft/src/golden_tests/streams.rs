@@ -128,6 +128,7 @@ fn commands() {
             TrimStep: Command::TrimStep(step);
             Ledger: Command::Ledger(LedgerCommand::Start), Command::Ledger(LedgerCommand::Purge { before: Some(300) });
             Mirror: Command::Mirror(2, Named(model::mirror::MirrorChange::Begin));
+            ExpireProducers: Command::ExpireProducers(300);
         });
 
         let take = Take { consumer: name(), token: TOKEN, skipped: Ranges::of([(5, 300)]), messages: vec![AT] };

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use model::command::Payload;
+use model::command::{Payload, Tag};
+use model::config::PRODUCER_ID_EXPIRATION;
 use model::controller::Image;
+use model::level::Level;
 use model::retention::Rules;
+use model::{limits, stream};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -83,6 +86,23 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>, def
     let unread = || raft.partition(|machine| machine.has_unread().then(|| machine.log_start())).flatten();
     if let Some(log_start) = expired.or_else(unread) {
         propose(raft, now_ms, log_start).await;
+    }
+    expire_producers(context, image, raft).await;
+}
+
+/// Applies a `producer.id.expiration.ms` of less than a day. After a day, the partition forgets a producer by itself.
+async fn expire_producers(context: &Context, image: &Image, raft: &raft::Group) {
+    let configured_ms = image.broker_value(PRODUCER_ID_EXPIRATION, Some(context.node)).parse().unwrap_or(i64::MAX);
+    if configured_ms >= limits::PRODUCER_EXPIRATION_MS || image.require(Level::V6).is_err() {
+        return;
+    }
+
+    let now_ms = context.clock.wall_ms();
+    let before_ms = now_ms.saturating_sub(configured_ms.max(limits::PRODUCER_RETRY_MS));
+    if raft.partition(|machine| machine.producers().has_expired(before_ms)) == Some(true) {
+        let body = storage::codec::encode(&stream::Batch(vec![stream::Command::ExpireProducers(before_ms)]));
+        let proposal = raft.propose(vec![Payload::command(Tag::StreamBatch, now_ms, body)]);
+        let _repeated_by_the_next_check = timeout(DEADLINE, proposal).await;
     }
 }
 

@@ -225,7 +225,7 @@ async fn the_lag_is_unknown_without_a_recent_report() {
     assert!(!shows_lag().await);
 }
 
-struct PausedClock(Instant);
+pub(super) struct PausedClock(pub(super) Instant);
 
 impl Clock for PausedClock {
     fn wall_ms(&self) -> i64 {

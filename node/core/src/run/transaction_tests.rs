@@ -4,6 +4,7 @@ mod end_tests;
 mod limit_tests;
 
 use model::assign::TopicPartition;
+use model::config::PRODUCER_ID_EXPIRATION;
 use model::controller::{Command as Control, CreateTopics, DeleteTopics, NewTopic, TopicRef};
 use model::coordinator::transaction::{PendingCommit, TransactionCode, TransactionCommand};
 use model::coordinator::{Command, Commit, Offset, Who};
@@ -15,12 +16,15 @@ use tokio::time::Instant;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use super::tests::{WAIT_TIMEOUT, serving, settle};
+use super::migration_tests::PausedClock;
+use super::tests::{WAIT_TIMEOUT, serving, serving_with, settle};
 use super::*;
 use crate::access::{Caller, Permit, TransactionalId};
 use crate::base::PartitionRef;
+use crate::cluster::SettingsChange;
 use crate::groups::{CoordinatorError, InitProducer, NotAborted, ProducerCall, TransactionError};
 use crate::log::AppendRequest;
+use crate::rpc::tools::{ChartTarget, Span};
 
 const ID: &str = "till";
 const GROUP: &str = "readers";
@@ -263,5 +267,46 @@ async fn an_abort_in_one_partition_ends_the_whole_transaction_and_forgotten_rows
     sleep(70 * SECOND).await;
     assert!(client.open_partitions().is_empty());
     assert_eq!(client.offset().await, (None, false));
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_expires_as_configured_but_not_while_it_may_retry() {
+    let node = serving_with(SimDisk::new(1), Arc::new(PausedClock(Instant::now()))).await;
+    let mut client = Client::new(&node, true).await;
+    let set = [(PRODUCER_ID_EXPIRATION.to_owned(), "1000".to_owned())].into();
+    let change = SettingsChange { set, ..SettingsChange::default() };
+    client.rooms.cluster.change_settings(&Caller::owner(), change).await.unwrap();
+    client.send(ID, 0, 0).await.unwrap();
+    client.end(Outcome::Commit).await.unwrap();
+
+    for (minutes, producers) in [(14_u32, 1), (2, 0)] {
+        sleep(SECOND * 60 * minutes).await;
+        let local = client.rooms.log.led(partition(0), None).unwrap();
+        assert_eq!(local.raft().partition(|machine| machine.producers().len()), Some(producers));
+    }
+    client.send(ID, 0, 0).await.unwrap();
+    client.end(Outcome::Commit).await.unwrap();
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_topic_leaves_no_chart_and_no_metric() {
+    let node = serving_with(SimDisk::new(1), Arc::new(PausedClock(Instant::now()))).await;
+    let mut client = Client::new(&node, true).await;
+    client.send(ID, 0, 0).await.unwrap();
+    client.end(Outcome::Commit).await.unwrap();
+    let traces = || {
+        let chart = client.rooms.monitor.series_here(&ChartTarget::Topic(TOPIC), Span::Hour);
+        let has_metric = client.rooms.metrics().encode().contains("{topic=\"orders\"}");
+        (chart.points.iter().any(|point| point.written > 0.0), has_metric)
+    };
+    sleep(30 * SECOND).await;
+    assert_eq!(traces(), (true, true));
+
+    let delete = Control::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Id(TOPIC)] });
+    client.rooms.cluster.control(Permit::node(delete)).await.unwrap();
+    sleep(30 * SECOND).await;
+    assert_eq!(traces(), (false, false));
     node.stop().await;
 }

@@ -52,6 +52,12 @@ pub(super) fn steps(log: &mut Log<'_>) {
     log.produce(1);
 }
 
+/// Only the producer whose transaction has ended expires.
+pub(super) fn expired_producers(log: &mut Log<'_>) {
+    send(log, &[batch(7, 0, 0, Some(300)), batch(8, 0, 0, Some(301)), marker(8, 301, Outcome::Commit, 1)]);
+    log.commands([Command::ExpireProducers(0), Command::ExpireProducers(i64::MAX)]);
+}
+
 /// A producer aborts after a batch has timed out, and reuses the sequence of that batch in its next transaction.
 /// Apply treats the new batch as a duplicate.
 pub(super) fn reused_sequence(log: &mut Log<'_>) {

@@ -110,6 +110,7 @@ impl Windows {
             | Command::Upgrade
             | Command::Ledger(_)
             | Command::Mirror(..)
+            | Command::ExpireProducers(_)
             | Command::Evict(_)
             | Command::BeginLoad(_)
             | Command::EndLoad(_)
