@@ -164,6 +164,12 @@ bench-oauth: $(if $(BINARY),,build)
 	@deploy/bootstrap test
 	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/oauth/run bench $(ARGS)
 
+# Two hours of traffic, churn and faults; fails if a message is lost or resource use grows. ARGS=--help lists the options.
+.PHONY: endurance
+endurance: $(if $(BINARY),,build)
+	@deploy/bootstrap test
+	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/endurance/run $(ARGS)
+
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md.
 SIM = cargo run $(SIMULATION) --

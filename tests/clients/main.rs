@@ -4,6 +4,7 @@
 mod applications;
 mod closed;
 mod closing;
+mod endurance;
 mod late_end;
 mod messages;
 mod migrate;

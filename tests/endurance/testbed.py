@@ -1,0 +1,158 @@
+"""The secure cluster of the endurance test, its faults, and a connection to it in each protocol."""
+
+import asyncio
+import base64
+import logging
+import os
+import random
+import signal
+import ssl
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPSConnection
+from typing import Any
+
+import confluent_kafka
+import nats
+import pika
+import redis
+from confluent_kafka.admin import AdminClient
+from harness import Flotilla, new_file, new_path, until
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+HOST = "127.0.0.1"
+NODES = (1, 2, 3)
+# This node is never restarted, because a restart would hide a leak.
+SURVIVOR = 1
+RETENTION_S = 600
+# How long abandoned queues, groups, keys and ids remain.
+EXPIRY_S = 180
+REQUEST_TIMEOUT_S = 20
+FAULT_S = 8
+FAULTS = [(signal.SIGKILL, [2]), (signal.SIGSTOP, [SURVIVOR]), (signal.SIGTERM, [3]), (signal.SIGSTOP, [2]),
+          (signal.SIGKILL, [2, 3])]
+# A cache that is still filling would look like a leak, so the caches are small.
+SETTINGS = ("limits.tail_cache_bytes=8MiB", "storage.block_cache_bytes=4MiB", "storage.memtable_bytes=4MiB",
+            "runtime.workers=2", "raft.leader_balance_check=1m", "auto_create.enabled=false")
+CONFIGS = {
+    "log.retention.ms": RETENTION_S * 1000,
+    "log.roll.ms": 60_000,
+    "log.cleaner.delete.retention.ms": EXPIRY_S * 1000,
+    "offsets.retention.minutes": RETENTION_S // 60,
+    "offsets.retention.check.interval.ms": 30_000,
+    "producer.id.expiration.ms": 900_000,
+    "transactional.id.expiration.ms": EXPIRY_S * 1000,
+}
+
+
+class Testbed(Flotilla):
+    def __init__(self, settings: list[str]) -> None:
+        self.terminated_pids: list[int] = []
+        self.archive = new_path("archive")
+        self.archive_key = new_file("archive.key", os.urandom(32).hex())
+        archive = (f"archive.to={self.archive}", f"archive.key_file={self.archive_key}")
+        super().__init__(len(NODES), secure=True, settings=(*SETTINGS, *archive, *settings))
+        self.tls = ssl.create_default_context(cafile=self.ca)
+        # Otherwise, redis-py parses all the system's certificates for each connection.
+        os.environ["SSL_CERT_FILE"] = self.ca
+        # nats-py causes a warning whenever a TLS connection ends.
+        logging.getLogger("asyncio").setLevel(logging.ERROR)
+        self.cli("cluster", "config", "set", *(f"{key}={value}" for key, value in CONFIGS.items()))
+        self.cli("archive", "on", "--every=30s", f"--keep={RETENTION_S // 2}s")
+
+    def check(self) -> None:
+        assert self.child.poll() is None, "flotilla dev has exited"
+        exits = self.events("exited")
+        is_expected = len(exits) <= len(self.terminated_pids) and all(event["code"] == 0 for event in exits)
+        assert is_expected, f"a node crashed: {exits}"
+
+    def pid(self, node: int) -> int:
+        return [start["pid"] for start in self.nodes + self.events("restarted") if start["id"] == node][-1]
+
+    def inject(self, fault: signal.Signals, nodes: list[int]) -> None:
+        """Returns when the fault has ended."""
+        pid = self.pid(nodes[0])
+        if fault == signal.SIGSTOP:
+            os.kill(pid, fault)
+            try:
+                time.sleep(FAULT_S)
+            finally:
+                os.kill(pid, signal.SIGCONT)
+            return
+
+        if fault == signal.SIGTERM:
+            self.terminated_pids.append(pid)
+            os.kill(pid, fault)
+            until(f"node {nodes[0]} has stopped", lambda: not os.path.exists(f"/proc/{pid}"))
+        else:
+            self.control("kill", *nodes)
+        time.sleep(FAULT_S)
+        self.control("restart", *nodes)
+
+    def port(self, listener: str, node: int | None = None) -> int:
+        return int(self.nodes[(node or random.choice(NODES)) - 1][listener].rpartition(":")[2])
+
+    def metrics(self, node: int) -> str:
+        login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
+        port = self.port("admin", node)
+        with closing(HTTPSConnection(HOST, port, timeout=REQUEST_TIMEOUT_S, context=self.tls)) as connection:
+            connection.request("GET", "/metrics", headers={"Authorization": f"Basic {login}"})
+            response = connection.getresponse()
+            if response.status != 200:
+                raise ConnectionError(f"/metrics responded with status {response.status}")
+            return response.read().decode()
+
+    def admin(self) -> Any:
+        return AdminClient(self.kafka_config)
+
+    def producer(self, config: dict[str, Any] | None = None) -> Any:
+        return confluent_kafka.Producer(self.kafka_config | {"enable.idempotence": True} | (config or {}))
+
+    def consumer(self, group: str, config: dict[str, Any] | None = None) -> Any:
+        defaults = {"group.id": group, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+        return closing(confluent_kafka.Consumer(self.kafka_config | defaults | (config or {})))
+
+    def share_consumer(self, group: str) -> Any:
+        config = {"group.id": group, "share.acknowledgement.mode": "explicit"}
+        return closing(confluent_kafka.ShareConsumer(self.kafka_config | config))
+
+    @contextmanager
+    def amqp(self) -> Iterator[Any]:
+        parameters = pika.ConnectionParameters(HOST, self.port("amqp"), ssl_options=pika.SSLOptions(self.tls, HOST),
+                                               credentials=pika.PlainCredentials(self.user, self.password))
+        with pika.BlockingConnection(parameters) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            yield channel
+
+    def redis(self) -> Any:
+        return redis.Redis(HOST, self.port("redis"), username=self.user, password=self.password, protocol=2, ssl=True,
+                           ssl_ca_certs=self.ca, socket_timeout=REQUEST_TIMEOUT_S, retry=Retry(NoBackoff(), 0))
+
+    @contextmanager
+    def nats(self) -> Iterator[tuple[Any, Callable[[Any], Any]]]:
+        """Yields a client, and the function that runs its coroutines."""
+
+        async def ignore(_: Exception) -> None:
+            """The request that fails reports the error."""
+
+        with asyncio.Runner() as runner:
+            client = runner.run(nats.connect(
+                f"nats://{HOST}:{self.port('nats')}", user=self.user, password=self.password, tls=self.tls,
+                allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0, error_cb=ignore))
+            try:
+                yield client, runner.run
+            finally:
+                runner.run(client.close())
+
+
+def produce(producer: Any, topic: str, records: list[tuple[bytes, Any]]) -> None:
+    """Returns when all the keys and values are acknowledged."""
+    results = []
+    for key, value in records:
+        producer.produce(topic, value, key, on_delivery=lambda error, _: results.append(error))
+    producer.flush()
+    if any(results) or len(results) < len(records):
+        raise confluent_kafka.KafkaException(next(filter(None, results), "a delivery report is missing"))
