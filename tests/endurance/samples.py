@@ -42,6 +42,7 @@ def process_values(pid: int) -> dict[str, float]:
         MEMORY: (int(status["RssAnon"]) + int(status["VmSwap"])) / 1024,
         DESCRIPTORS: len(targets),
         "sockets": sum(target.startswith("socket:") for target in targets),
+        "open tables and blob files": sum(target.endswith((".sst", ".blob")) for target in targets),
         "open deleted files": sum(target.endswith("(deleted)") for target in targets),
         "threads": int(status["Threads"]),
         "CPU seconds": sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK"),
