@@ -172,11 +172,17 @@ impl Machine {
 
     /// Starts the process. False if there is one.
     pub fn start(&mut self) -> bool {
+        self.start_with(|_| {})
+    }
+
+    /// Like [`Self::start`], with changed settings for this one process.
+    pub fn start_with(&mut self, adjust: fn(&mut Config)) -> bool {
         let start = self.process.is_none();
         if start {
             self.seams.formats = self.formats;
             self.member = true;
-            let config = Config { rack: self.rack.map(str::to_owned), ..config(self.node, self.secrets) };
+            let mut config = Config { rack: self.rack.map(str::to_owned), ..config(self.node, self.secrets) };
+            adjust(&mut config);
             let archive = self.archive.clone();
             let mut extras = Extras { archive, archive_scrub_interval: self.scrub_interval, ..extras(self.has_nats) };
             if self.has_issuers {

@@ -61,6 +61,12 @@ impl Disks {
         self.of_node(node).set_sync_min(sync);
     }
 
+    /// Syncs and reads of `node` take no time.
+    pub fn remove_latency(&self, node: u32) {
+        self.of_node(node).set_fsync(Duration::ZERO, Duration::ZERO);
+        self.of_node(node).set_read(Duration::ZERO);
+    }
+
     /// Fills or frees the disk. Three times in four enough space is left for the node to refuse writes by itself.
     pub fn full(&self, node: u32, full: bool) {
         let disk = self.of_node(node);

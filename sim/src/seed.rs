@@ -39,6 +39,9 @@ pub struct Options {
     /// Runs a forked majority instead of the clients and their faults.
     #[arg(long, conflicts_with_all = ["schedule", "lasting"])]
     fork: bool,
+    /// Counts the round trips between nodes that operations take, instead of running the clients and their faults.
+    #[arg(long, conflicts_with_all = ["schedule", "lasting", "fork", "write_schedule"])]
+    round_trips: bool,
     /// Ends the run at the first broken promise.
     #[arg(long)]
     fail_fast: bool,
@@ -62,6 +65,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let seed = options.seed;
     let schedule = match &options.schedule {
         Some(path) => Schedule::read(path, seed)?,
+        None if options.round_trips => Schedule::default(),
         None if options.fork => Schedule::fork(),
         None if let Some(fault) = options.draw.lasting => Schedule::lasting(fault),
         None => nemesis::schedule(seed, NODES, options.draw.workloads(seed)),
@@ -85,6 +89,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     entropy::seed(seed);
     let mut history = if schedule.setup.fork {
         world::fork::run(seed, history)
+    } else if options.round_trips {
+        world::round_trips::run(seed, history)
     } else if schedule.setup.tokens {
         world::tokens::run(seed, history)
     } else if let Some(fault) = schedule.setup.lasting {

@@ -21,6 +21,7 @@ pub mod queues;
 mod quotas;
 mod racks;
 pub mod read;
+pub mod round_trips;
 pub mod shares;
 pub mod sticky;
 pub mod streams;

@@ -4,6 +4,7 @@
 
 pub mod fork;
 pub mod lasting;
+pub mod round_trips;
 pub mod tokens;
 
 use std::cell::RefCell;

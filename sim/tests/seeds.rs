@@ -70,6 +70,11 @@ fn a_disk_quota_stops_only_its_tenant_and_loses_nothing() {
 }
 
 #[test]
+fn operations_take_no_more_round_trips_than_the_manual_says() {
+    assert!(succeeds(&["seed", "1", "--round-trips"]), "an operation takes too many round trips");
+}
+
+#[test]
 fn clients_leave_an_isolated_node() {
     assert!(succeeds(&["seed", "1", "--lasting", "isolation"]), "the lasting isolation of seed 1 fails");
 }

@@ -2,6 +2,7 @@
 mod abandoned_tests;
 mod end_tests;
 mod limit_tests;
+mod overlap_tests;
 
 use model::assign::TopicPartition;
 use model::config::PRODUCER_ID_EXPIRATION;
