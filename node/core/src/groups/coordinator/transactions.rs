@@ -32,6 +32,8 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 const HELD_MAX: usize = 64;
 /// How long a completion waits for the id's next command, with which it needs no entry of its own.
 const COMPLETION_DELAY: Duration = Duration::from_millis(100);
+/// A predecessor's completion waits this long for the successor's next command, which a separate entry would delay.
+const SUCCESSOR_IDLE_MS: u64 = 1_000;
 /// With the longest ids, so many completions still fit one command.
 const COMPLETIONS_PER_COMMAND: usize = 100;
 
@@ -381,8 +383,17 @@ impl Coordinator {
         };
         let mut delivered = Vec::from_iter(self.transactions.delivered.clone());
         delivered.retain(|(id, _)| !carried.contains(id));
-        // A predecessor is completed by its successor's next command, which a separate entry would only delay.
-        delivered.retain(|(id, number)| self.read_transaction(id, |known| known.number) == Some(*number));
+
+        let now_ms = self.context.clock.wall_ms();
+        let count = delivered.len();
+        delivered.retain(|(id, number)| {
+            let is_due =
+                |known: &Transaction| known.number == *number || now_ms.abs_diff(known.updated_ms) >= SUCCESSOR_IDLE_MS;
+            self.read_transaction(id, is_due).unwrap_or(true)
+        });
+        if delivered.len() < count {
+            self.await_completion(Instant::now());
+        }
 
         for some in delivered.chunks(COMPLETIONS_PER_COMMAND) {
             self.queue_transaction(TransactionCommand::Complete(some.to_vec()), After::Nothing);
