@@ -11,6 +11,7 @@ mod migrate;
 mod nats;
 mod oauth;
 mod order;
+mod pipelining;
 mod quotas;
 mod racks;
 mod redis;
