@@ -46,7 +46,8 @@ def await_progress(publishers: list[Publisher]) -> None:
 def load(cluster: DistantCluster, name: str, may_fail: bool = False) -> Iterator[list[Publisher]]:
     publishers = [kind(cluster, GATEWAY, name + kind.__name__) for kind in (Amqp, Redis, JetStream)]
     # The leader of this queue appends in rounds, and therefore refuses pipelined requests.
-    publishers.append(Amqp(cluster, GATEWAY, f"{name}Bounded", {"x-max-length": 10**7, "x-overflow": "reject-publish"}))
+    publishers.append(Amqp(cluster, GATEWAY, f"{name}Bounded"))
+    cluster.attempt("policy", "set", "b", "Bounded", "max-length=999999", "overflow=reject-publish").check_returncode()
     for publisher in publishers:
         cluster.lead(publisher.log, LEADER)
 

@@ -6,7 +6,6 @@ import struct
 import threading
 import time
 from contextlib import suppress
-from typing import Any
 
 import amqp
 from distant import DistantCluster
@@ -57,11 +56,11 @@ class Publisher:
 
 
 class Amqp(Publisher):
-    def __init__(self, cluster: DistantCluster, node: int, log: str, arguments: dict[str, Any] | None = None) -> None:
+    def __init__(self, cluster: DistantCluster, node: int, log: str) -> None:
         self.connection = amqp.Connection(cluster.addresses("amqp", node))
         self.connection.connect()
         self.channel = self.connection.channel()
-        self.channel.queue_declare(log, durable=True, auto_delete=False, arguments=arguments)
+        self.channel.queue_declare(log, durable=True, auto_delete=False)
         self.channel.confirm_select()
         self.answered_below = 1
         super().__init__(self.connection.sock, log)

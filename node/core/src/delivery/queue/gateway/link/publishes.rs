@@ -1,6 +1,7 @@
 //! Sends a link's publishes, and decides for each message whether to confirm, fail or resend it.
 use bytes::Bytes;
 use model::NodeId;
+use model::controller::topology::Overflow;
 use model::level::Level;
 use tokio::time::{Instant, timeout};
 
@@ -73,7 +74,8 @@ impl Link {
         in_flight.linger.proposed(bytes_of(&messages));
         in_flight.linger.pipeline(to_leader + to_quorum, sent_at);
 
-        let is_pipelined = self.context.image.borrow().require(Level::V6).is_ok();
+        let appends_in_rounds = self.queue.spec.arguments.overflow != Overflow::DropHead;
+        let is_pipelined = !appends_in_rounds && self.context.image.borrow().require(Level::V6).is_ok();
         let sequence = is_pipelined.then(|| in_flight.window.next_sequence());
         let options = messages.iter().map(|one| (one.message.options, one.id));
         let request = match sequence {
@@ -105,7 +107,7 @@ impl Link {
         let mut state = self.state.lock();
         in_flight.linger.decided(bytes_of(&messages), now - sent_at, state.publish_bytes(), now);
         if matches!(&answer, Ok((Response::Appended(outcomes), _)) if outcomes.iter().any(Result::is_ok)) {
-            in_flight.window.fail_overtaken();
+            in_flight.window.fail_overtaken(term);
         }
 
         // A dead leader is detected by this time, so a leader that still leads then is alive.

@@ -21,14 +21,14 @@ use crate::rpc::queues::PublishSequence;
 /// further request would be unknown too.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a link sends one request at a time after a pipelined request has failed. A leader refuses such requests
-/// while it appends in rounds, as it does for a queue that rejects publishes when full.
+/// while it appends in rounds, as it does if a policy makes the queue reject publishes when full.
 const PIPELINING_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct SentRequest {
     pub(super) messages: Vec<QueuedPublish>,
     pub(super) leader: NodeId,
     pub(super) term: u64,
-    /// `None` below storage level 6, where the leader may not know pipelined requests.
+    /// `None` if the leader may not accept pipelined requests.
     pub(super) sequence: Option<PublishSequence>,
     /// An offset that the log had reached before the request was sent.
     pub(super) floor: i64,
@@ -81,11 +81,12 @@ impl PublishWindow {
     /// Fails the refused messages, because the leader has stored a later message. This can happen only if Raft refuses
     /// a proposal, and accepts the next before the partition's actor notices. A message without a confirm is still
     /// resent, and a message whose response was lost precedes the stored message in the log.
-    pub(super) fn fail_overtaken(&mut self) {
+    pub(super) fn fail_overtaken(&mut self, term: u64) {
         if planted::is(Bug::PublishOvertakes) {
             return;
         }
-        for one in self.failed.extract_if(.., |one| !one.message.unconfirmed && one.doubt.is_none()) {
+        let was_refused = |one: &QueuedPublish| one.doubt.as_ref().is_none_or(|doubt| doubt.term < term);
+        for one in self.failed.extract_if(.., |one| !one.message.unconfirmed && was_refused(one)) {
             let why = "the queue's leader did not accept the message, and has already stored a later one";
             let _gone = one.responder.send(Err(PublishError::Unavailable(why.to_owned())));
         }
@@ -189,10 +190,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_overtaken_message_is_not_resent() {
         let mut window = three_requests();
+        window.requests[0].messages[0].doubt =
+            Some(Doubt { term: TERM - 1, until: Instant::now(), why: String::new() });
         refuse(&mut window);
         assert!(!window.is_open(LEADER, TERM, Instant::now()));
         window.pop();
-        window.fail_overtaken();
+        window.fail_overtaken(TERM);
         assert_eq!(refuse(&mut window), [3]);
     }
 
