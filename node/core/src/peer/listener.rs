@@ -28,6 +28,7 @@ use crate::rpc::questions::{Answered, Question};
 use crate::rpc::subjects;
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
+use crate::tasks::repolled;
 
 /// Limits concurrent bootstrap connections. A refused node retries.
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
@@ -175,7 +176,7 @@ async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals:
                 receiver
             });
             tokio::select! {
-                ended = converse(server, hello, stream, bulk) => ended,
+                ended = repolled(Box::pin(converse(server, hello, stream, bulk))) => ended,
                 _ = replaced => Err(io::Error::other("the node opened a new connection that replaces this one")),
             }
         }
