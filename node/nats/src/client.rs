@@ -9,7 +9,7 @@ use node_core::delivery::Delivery;
 use node_core::listening::WriteBuffer;
 use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 use wire::nats::{Headers, Message, error_line};
 
@@ -119,8 +119,8 @@ impl Client {
         self.session.send(inbox, Message { subject: inbox.subject(), reply: "", headers, payload }, recipients);
     }
 
-    pub fn answer_json(&self, inbox: &ReplyInbox, json: &Value) {
-        self.answer(inbox, &[], json.to_string().as_bytes());
+    pub fn answer_json(&self, inbox: &ReplyInbox, json: &impl Serialize) {
+        self.answer(inbox, &[], &serde_json::to_vec(json).unwrap_or_default());
     }
 
     pub fn answer_status(&self, inbox: &ReplyInbox, status: Headers) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture, join};
 use node_core::access::Rate;
 use node_core::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -282,7 +282,7 @@ impl<'a> Input<'a> {
             let held = self.hold(message.bytes()).await;
             let stored =
                 published.stream.map(|stream| publish::store(client, stream, message, inbox().ok().flatten(), &held));
-            self.begin_earlier(held, futures::future::join_all(stored.into_iter().chain(published.copies)));
+            self.begin_earlier(held, join(OptionFuture::from(stored), OptionFuture::from(published.copies)));
         }
         Ok(())
     }

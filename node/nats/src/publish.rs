@@ -1,9 +1,10 @@
 //! A publish that a stream listens to: reads what its headers ask for, and answers with the PubAck.
 //! Invariant: a PubAck with a sequence means that a majority has the message on disk.
 use futures::future::BoxFuture;
+use model::named::is_default;
 use node_core::message::nats::{MESSAGE_ID, ROLLUP, rollup, ttl};
 use node_core::subjects::{BoundStream, ReplyInbox, StoreOptions};
-use serde_json::json;
+use serde::Serialize;
 use tokio::time::Instant;
 use wire::nats::{self, Message};
 
@@ -14,6 +15,16 @@ use super::stream::StreamConfig;
 
 /// A message with one of these headers would be stored too soon, or alone, or with another value.
 const NOT_SUPPORTED: [&str; 3] = ["Nats-Batch-Id", "Nats-Incr", "Nats-Schedule"];
+
+#[derive(Default, Serialize)]
+struct PubAck<'a> {
+    #[serde(skip_serializing_if = "is_default")]
+    duplicate: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Failure>,
+    seq: i64,
+    stream: &'a str,
+}
 
 /// Queues the message before it returns. The job waits for its commit, and answers.
 pub fn store<'a>(
@@ -47,12 +58,14 @@ pub fn store<'a>(
         client.shared.apis.publish.observe(began.elapsed(), stored.is_err());
         let Some(inbox) = inbox else { return };
 
-        let name = &stream.config.name;
-        let answer = match stored {
-            Ok(stored) if stored.is_duplicate => json!({"stream": name, "seq": stored.offset + 1, "duplicate": true}),
-            Ok(stored) => json!({"stream": name, "seq": stored.offset + 1}),
-            Err(failure) => json!({"error": failure, "stream": name, "seq": 0}),
-        };
+        let mut answer = PubAck { stream: &stream.config.name, ..PubAck::default() };
+        match stored {
+            Ok(stored) => {
+                answer.seq = stored.offset + 1;
+                answer.duplicate = stored.is_duplicate;
+            }
+            Err(failure) => answer.error = Some(failure),
+        }
         client.answer_json(&inbox, &answer);
     })
 }

@@ -9,7 +9,7 @@
 //!
 //! Invariants: no chunk or posting row is empty. The rows of a chunk change atomically, and are first written together
 //! with the head that covers them.
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -67,17 +67,19 @@ fn malformed() -> Error {
 
 /// Returns the writes that change the chunk ending at `end` from `old` to `new`. Neither list may repeat a subject.
 pub(super) fn replace(end: i64, old: &Subjects, new: &Subjects) -> Vec<Row> {
-    let mut rows: BTreeMap<Vec<u8>, Option<Bytes>> =
-        old.iter().map(|(subject, _)| (key(&postings(subject), end), None)).collect();
-
     let chunk: Vec<(&String, Vec<u64>)> = new.iter().map(|(subject, offsets)| (subject, gaps(end, offsets))).collect();
-    for (subject, gaps) in &chunk {
-        rows.insert(key(&postings(subject), end), Some(codec::encode(gaps)));
-    }
+    let mut rows = Vec::with_capacity(chunk.len() + 1);
     if !old.is_empty() || !new.is_empty() {
-        rows.insert(key(CHUNKS, end), (!new.is_empty()).then(|| codec::encode(&chunk)));
+        rows.push((key(CHUNKS, end), (!new.is_empty()).then(|| codec::encode(&chunk))));
     }
-    rows.into_iter().collect()
+
+    let mut removed: BTreeSet<&String> = old.iter().map(|(subject, _)| subject).collect();
+    for (subject, gaps) in &chunk {
+        removed.remove(subject);
+        rows.push((key(&postings(subject), end), Some(codec::encode(gaps))));
+    }
+    rows.extend(removed.into_iter().map(|subject| (key(&postings(subject), end), None)));
+    rows
 }
 
 /// Delta-encodes ascending `offsets`, going backward from `end`. Most deltas are stored in one byte.

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use model::controller::topology::{LogKind, LogOperation, Overflow};
 use model::cursor::{DeadLetterMeta, MessageMeta, Once};
 use model::level::Level;
@@ -356,7 +356,11 @@ impl ServedLog {
 
 /// Waits until every submitted message has been committed or has failed, and returns the outcomes in order.
 async fn committed(log: &ServedLog, all: Vec<Result<Taken, Unpublished>>) -> Vec<Appended> {
-    join_all(all.into_iter().map(|taken| outcome(log, taken))).await
+    let mut outcomes = Vec::with_capacity(all.len());
+    for taken in all {
+        outcomes.push(outcome(log, taken).await);
+    }
+    outcomes
 }
 
 async fn outcome(log: &ServedLog, taken: Result<Taken, Unpublished>) -> Appended {
