@@ -55,6 +55,8 @@ class Testbed(Flotilla):
         archive = (f"archive.to={self.archive}", f"archive.key_file={self.archive_key}")
         super().__init__(len(NODES), secure=True, settings=(*SETTINGS, *archive, *settings))
         self.tls = ssl.create_default_context(cafile=self.ca)
+        # SCRAM would take much of the clients' CPU time, so only the admin clients use it.
+        self.kafka_config["sasl.mechanism"] = "PLAIN"
         # Otherwise, redis-py parses all the system's certificates for each connection.
         os.environ["SSL_CERT_FILE"] = self.ca
         # nats-py causes a warning whenever a TLS connection ends.
@@ -105,7 +107,7 @@ class Testbed(Flotilla):
             return response.read().decode()
 
     def admin(self) -> Any:
-        return AdminClient(self.kafka_config)
+        return AdminClient(self.kafka_config | {"sasl.mechanism": "SCRAM-SHA-256"})
 
     def producer(self, config: dict[str, Any] | None = None) -> Any:
         return confluent_kafka.Producer(self.kafka_config | {"enable.idempotence": True} | (config or {}))

@@ -30,7 +30,7 @@ def keyed(bodies: list[bytes]) -> list[tuple[bytes, bytes]]:
 
 class Traffic(ABC):
     log: str
-    writes_per_second = 2.0
+    writes_per_second = 1.5
 
     def __init__(self, cluster: Testbed) -> None:
         self.cluster = cluster
@@ -90,8 +90,8 @@ class Kafka(Traffic):
 
 class Transactions(Kafka):
     log = "transactions"
-    writes_per_second = 0.5
-    batch = 20
+    writes_per_second = 0.25
+    batch = 40
 
     def write(self) -> Session:
         producer = self.cluster.producer({"transactional.id": new_id(), "transaction.timeout.ms": 30_000})
