@@ -193,6 +193,7 @@ def assert_follower_agrees(cluster: Cluster, topic: str, offsets: list[int]) -> 
 @scenario
 def followers_serve_every_kind_of_log() -> None:
     cluster = Cluster()
+    cluster.cli("cluster", "streams", "on")
     for topic in ("trimmed", "transactions"):
         cluster.cli("topic", "create", topic, "--partitions=1")
     cluster.cli("topic", "create", "compacted", "--partitions=1", "--config=cleanup.policy=compact",
@@ -224,7 +225,12 @@ def followers_serve_every_kind_of_log() -> None:
             channel.basic_publish("", kind, b"body")
     asyncio.run(write_jetstream(cluster))
 
-    logs = {"trimmed": [8, 9], "compacted": [0, 9], "transactions": [2]}
+    # Only a record that is later than segment.ms ends the segment, which compaction requires.
+    time.sleep(0.2)
+    producer.produce("compacted", "last", key="last")
+    producer.flush()
+
+    logs = {"trimmed": [8, 9], "compacted": [0, 9, 10], "transactions": [2]}
     logs |= dict.fromkeys(("entries", "quorum", "stream", "events", "KV_bucket"), [0])
     until("the partitions sleep", lambda: min(cluster.metric("quiescent_groups").values()) >= len(logs))
     for topic, offsets in logs.items():
