@@ -8,7 +8,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-headlines bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
@@ -137,6 +137,12 @@ bench-rules: build
 bench-peers: build
 	@deploy/bootstrap peers
 	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench-peers/run $(ARGS)
+
+# The headline workloads, on loopback and with 2 ms between nodes; rewrites their tables and the README's chart.
+# Needs root and 20 GB, takes two hours, and resumes after an interruption. ARGS=--help lists the options.
+bench-headlines: $(if $(BINARY),,build)
+	@deploy/bootstrap peers
+	@FLOTILLA_BINARY=$(abspath $(PACKED)) tests/bench-peers/headlines $(ARGS)
 
 # How long clients stall after network, disk and CPU faults, beside RabbitMQ and NATS. Needs root. ARGS=--help lists the options.
 bench-faults: $(if $(BINARY),,build)

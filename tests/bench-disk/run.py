@@ -56,7 +56,7 @@ def verdict(figure: Figure) -> str:
 def measure(suite: Suite, scenario: str, options: argparse.Namespace) -> bool:
     assert os.getpid() == 1, "a scenario needs namespaces of its own"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    version = programs.output(options.binary, "--version")
+    version = f"{programs.output(options.binary, '--version')} (commit {programs.commit()})"
     if scenario in NEED_BASELINE:
         version += f" against {programs.output(options.against, '--version')}"
 

@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Any
 
+import programs
 import systems
 from common import BINARY, WORK, add_host, get, run, succeeds, until, version
 from workload import PASSWORD, USER, Amqp, Connection, JetStream, Kafka, Redis
@@ -61,7 +62,7 @@ class Flotilla(Cluster):
     peer_port = 9740
 
     def start(self) -> None:
-        self.version = f"Flotilla {version()}"
+        self.version = f"Flotilla {version()} (commit {programs.commit()})"
         ports = {protocol.name.lower(): protocol.port for protocol in self.protocols}
         ports |= {"admin": 9640, "peer": self.peer_port}
         seeds = ",".join(f"{self.hosts[node]}:{self.peer_port}" for node in (1, 2, 3))
@@ -118,13 +119,11 @@ class Rabbit(Cluster):
         with open(shared["RABBITMQ_CONFIG_FILE"], "a") as config:
             config.write(f"default_user = {USER}\ndefault_pass = {PASSWORD}\n")
         # Erlang's busy waiting would take CPU time from the other nodes.
-        shared |= {"ERL_AFLAGS": "-start_epmd false +sbwt none +sbwtdcpu none +sbwtdio none", "RABBITMQ_LOGS": "-",
-                   "RABBITMQ_USE_LONGNAME": "true", "RABBITMQ_ALLOW_INPUT": "true"}
+        shared |= {"ERL_AFLAGS": "-start_epmd false +sbwt none +sbwtdcpu none +sbwtdio none", "RABBITMQ_LOGS": "-"}
 
         server = package.prefix() / "lib/rabbitmq/sbin/rabbitmq-server"
         for node, host in self.hosts.items():
-            own = shared | {"RABBITMQ_NODENAME": names[node], "RABBITMQ_NODE_IP_ADDRESS": host,
-                            "ERL_EPMD_ADDRESS": host}
+            own = package.node_environment(names[node]) | shared
             self.spawn(node, package.prefix() / "bin/epmd", **own)
             self.processes[node] = self.spawn(node, server, "-noinput", "+B", "i", **own)
         until(lambda: self.count_logged("Server startup complete") == len(self.hosts), "all nodes have started")

@@ -5,11 +5,12 @@ A report has only what was measured. `cpu_us` is the CPU time of all servers for
 
 import json
 import re
+import statistics
 import time
 from dataclasses import dataclass, field, replace
 
 import programs
-from watch import Failed, Line, matching, watch
+from watch import Failed, IsDone, Line, matching, watch
 
 Report = dict[str, float]
 
@@ -20,24 +21,12 @@ TOKEN_BYTES = 16
 SLACK_SECONDS = 180
 # Above every window, so that the publishers set the pace.
 PREFETCH = 200
-# Kafka's tools take a number of records, where the other clients take a time.
-RECORDS_FOR_A_SECOND = 120_000
-# Warnings, and the line with which a consumer has joined its group.
-KAFKA_LOGGING = [
-    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-    "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.consumer.internals.ConsumerRebalanceListenerInvoker=info",
-]
+KAFKA_LOGGING = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 
 
 class Stalled(Failed):
     def __init__(self) -> None:
         super().__init__("no message arrived in the measured time")
-
-
-@dataclass(frozen=True)
-class Backlog:
-    topic: str
-    records: int
 
 
 @dataclass
@@ -52,8 +41,6 @@ class Cluster:
     admin: str = ""
     # Valkey's clients ask for the sync on a majority themselves.
     needs_waitaof: bool = False
-    # What Kafka's producer test has written for the consumer test, by the number of partitions.
-    backlogs: dict[int, Backlog] = field(default_factory=dict)
     # The streams and topics that have been filled once for several loads of consumers.
     filled: set[str] = field(default_factory=set)
     # TV1 or TV2, once a load has chosen it.
@@ -69,13 +56,18 @@ class Cluster:
         urls = self.urls if protocol == self.protocol else self.doors.get(protocol)
         return replace(self, protocol=protocol, urls=urls) if urls else None
 
-    def run(self, command: list[str], seconds: int) -> list[Line]:
+    def run(self, command: list[str], seconds: int, is_done: IsDone | None = None) -> list[Line]:
         environment = {"FLOTILLA_ADMIN": self.admin} if self.admin else {}
-        return watch(command, self.pids, seconds + SLACK_SECONDS, environment)
+        return watch(command, self.pids, seconds + SLACK_SECONDS, environment, is_done)
 
 
 def joined(values: list[str] | list[int]) -> str:
     return ",".join(map(str, values))
+
+
+def jvm_warm_up_seconds(seconds: int) -> int:
+    """How long a Java client runs before a measurement of `seconds`."""
+    return min(seconds, 10)
 
 
 def with_cpu(report: Report) -> Report:
@@ -122,6 +114,13 @@ def confirmed(cluster: Cluster, seconds: int, window: int, queues: int) -> Repor
     return go_client(cluster, seconds, cluster.protocol, cluster.urls, f"--window={window}", f"--queues={queues}")
 
 
+def at_all_nodes(cluster: Cluster, seconds: int, arguments: str) -> Report:
+    """A load of the Go program with the addresses of all nodes. Valkey has only the address of its primary."""
+    load, *options = arguments.split()
+    return go_client(cluster, seconds, load, cluster.urls, f"--warm-up={min(seconds, 2)}",
+                     f"--waitaof={cluster.needs_waitaof}", *options)
+
+
 def core(cluster: Cluster, seconds: int, window: int, nodes: int, size: int = MESSAGE_BYTES) -> Report:
     """NATS' publish and subscribe, at one node or from one to another."""
     return go_client(cluster, seconds, "core", cluster.urls[:nodes], f"--window={window}", f"--size={size}")
@@ -151,21 +150,23 @@ def lapin(cluster: Cluster, seconds: int, window: int) -> Report:
 def perf_test(cluster: Cluster, seconds: int, window: int, queues: int) -> Report:
     """RabbitMQ's PerfTest with a publisher and a consumer for each queue: the rate and the latency of deliveries.
 
-    PerfTest prints a line for each interval of `seconds`. The first interval warms its JVM, and the second counts.
+    PerfTest prints a line for each second. Each latency is the median over those lines.
     """
+    warm_up = jvm_warm_up_seconds(seconds)
     command = programs.java(programs.perf_test_jars(), "com.rabbitmq.perf.PerfTest", []) + (
         f"--uris {joined([url + '%2f' for url in cluster.urls[:queues]])} --disable-connection-recovery "
         f"--quorum-queue --queue-pattern work-{time.time_ns()}-%d --queue-pattern-from 1 --queue-pattern-to {queues} "
-        f"--producers {queues} --confirm {window // queues} --flag persistent --size {MESSAGE_BYTES} "
-        f"--consumers {queues} --qos {PREFETCH} --interval {seconds} --time {2 * seconds + 1}").split()
-    first, last = matching(cluster.run(command, 2 * seconds), r"received: \d+ msg/s", 2)[:2]
+        f"--producers {queues} --confirm {window // queues} --flag persistent "
+        f"--consumers {queues} --qos {PREFETCH} --interval 1").split()
+    command += ["--body", joined(programs.body_files(MESSAGE_BYTES))]
+    progress = r"received: ([\d.]+) msg/s.*? consumer latency: \d+/(\d+)/\d+/\d+/(\d+)\S* µs"
+    lines = cluster.run(command, seconds, lambda lines: len(matching(lines, progress, 0)) == warm_up + seconds)
 
-    figures = re.search(r"received: (\d+) msg/s.*? consumer latency: \d+/(\d+)/\d+/\d+/(\d+)\S* µs", last.text)
-    if not figures:
-        raise Failed(f"PerfTest printed no latency: {last.text}")
-    rate, p50_us, p99_us = map(float, figures.groups())
-    latency = {"p50_ms": p50_us / 1e3, "p99_ms": p99_us / 1e3}
-    return throughput(rate, first, last, rate * (last.at - first.at)) | latency
+    first, *later = matching(lines, progress, warm_up + seconds)[warm_up - 1:]
+    rates, p50_us, p99_us = zip(*(map(float, re.findall(progress, line.text)[0]) for line in later))
+    latency = {"p50_ms": statistics.median(p50_us) / 1e3, "p99_ms": statistics.median(p99_us) / 1e3}
+    rate = statistics.fmean(rates)
+    return throughput(rate, first, later[-1], rate * (later[-1].at - first.at)) | latency
 
 
 def topic(cluster: Cluster, *arguments: str) -> None:
@@ -176,15 +177,19 @@ def create_topic(cluster: Cluster, name: str, partitions: int, *options: str) ->
     topic(cluster, "create", name, f"--partitions={partitions}", "--replication=3", *options)
 
 
-def kafka_tool(cluster: Cluster, seconds: int, tool: str, arguments: str) -> list[Line]:
+def kafka_tool(cluster: Cluster, tool: str, arguments: str) -> list[str]:
     command = programs.java(programs.kafka_jars(), f"org.apache.kafka.tools.{tool}", KAFKA_LOGGING)
-    return cluster.run([*command, "--bootstrap-server", joined(cluster.urls), *arguments.split()], 30 * seconds)
+    return [*command, "--bootstrap-server", joined(cluster.urls), *arguments.split()]
+
+
+def java_command(cluster: Cluster, arguments: str) -> list[str]:
+    """The program in java/."""
+    command = programs.java(programs.kafka_jars(), "Main", KAFKA_LOGGING, programs.java_classes())
+    return [*command, joined(cluster.urls), *arguments.split()]
 
 
 def java(cluster: Cluster, arguments: str, seconds: int = 0) -> list[Line]:
-    """The program in java/."""
-    command = programs.java(programs.kafka_jars(), "Main", KAFKA_LOGGING, programs.java_classes())
-    return cluster.run([*command, joined(cluster.urls), *arguments.split()], 2 * seconds)
+    return cluster.run(java_command(cluster, arguments), 2 * seconds)
 
 
 def measured(cluster: Cluster, seconds: int, arguments: str, size: int = MESSAGE_BYTES) -> Report:
@@ -194,41 +199,3 @@ def measured(cluster: Cluster, seconds: int, arguments: str, size: int = MESSAGE
     report = json_report(lines)
     count = report.pop("count")
     return report | throughput(report["records_per_s"], begin, end, count, size)
-
-
-def producer_test(cluster: Cluster, seconds: int, partitions: int, options: str = "") -> Report:
-    """Kafka's ProducerPerformance, on a new topic. The first third of the records warms its JVM."""
-    name, records = f"tools-{time.time_ns()}", RECORDS_FOR_A_SECOND * seconds
-    warm_up = records // 3
-    create_topic(cluster, name, partitions)
-    lines = kafka_tool(cluster, seconds, "ProducerPerformance",
-                       f"--topic {name} --num-records {records} --warmup-records {warm_up} --throughput -1 "
-                       f"--record-size {MESSAGE_BYTES} --reporting-interval 100 --command-property acks=all {options}")
-    cluster.backlogs[partitions] = Backlog(name, records)
-
-    summary = matching(lines, r"steady state records sent.* 99th")[0]
-    p50_ms, p99_ms = map(float, re.search(r"(\d+) ms 50th.* (\d+) ms 99th", summary.text).groups())
-
-    # The summary's rate counts the time to send the buffered records of the warm-up, but not those records.
-    steady = lines[lines.index(matching(lines, "^In steady state")[0]):]
-    first, *later = matching(steady, r"^\d+ records sent.* max latency\.$", 2)
-    sent = sum(int(line.text.split()[0]) for line in later)
-    return throughput(sent / (later[-1].at - first.at), first, later[-1], sent) | {"p50_ms": p50_ms, "p99_ms": p99_ms}
-
-
-def consumer_test(cluster: Cluster, seconds: int, partitions: int) -> Report:
-    """Kafka's ConsumerPerformance reads what the producer test wrote. Joining the group does not count."""
-    if partitions not in cluster.backlogs:
-        producer_test(cluster, seconds, partitions)
-    backlog = cluster.backlogs.pop(partitions)
-    records = backlog.records
-    lines = kafka_tool(cluster, seconds, "ConsumerPerformance",
-                       f"--topic {backlog.topic} --group {backlog.topic} --num-records {records} --timeout 60000")
-    topic(cluster, "rm", backlog.topic)
-
-    headings, values = matching(lines, r"^(start\.time|\d{4}-\d\d-\d\d [\d:]+), ", 2)
-    figures = dict(zip(headings.text.split(", "), values.text.split(", ")))
-    if int(figures["data.consumed.in.nMsg"]) < records:
-        raise Failed(f"the consumer test read {figures['data.consumed.in.nMsg']} of {records} records")
-    assigned = matching(lines, "Adding newly assigned partitions")[0]
-    return throughput(float(figures["fetch.nMsg.sec"]), assigned, values, records)

@@ -1,11 +1,13 @@
 """What is measured: for each table its systems, its warm-up and its loads."""
 
+import argparse
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
 import clients
 import fairness
+import kafka_tools
 import nats_bench
 import programs
 import shares
@@ -32,6 +34,12 @@ class Table:
     kafka_version: str = ""
     # Whether the reports have rates and costs, which the table then compares.
     has_rates: bool = True
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text} is less than 1")
+    return int(text)
 
 
 def bench(arguments: str) -> Load:
@@ -110,10 +118,10 @@ WORK_LOADS = {
 }
 
 TOOL_LOADS = {
-    "producer, 6 partitions": partial(clients.producer_test, partitions=6),
-    "consumer, 6 partitions": partial(clients.consumer_test, partitions=6),
-    "producer, 100 partitions": partial(clients.producer_test, partitions=100),
-    "consumer, 100 partitions": partial(clients.consumer_test, partitions=100),
+    "producer, 6 partitions": partial(kafka_tools.produce, partitions=6),
+    "consumer, 6 partitions": partial(kafka_tools.consume, partitions=6),
+    "producer, 100 partitions": partial(kafka_tools.produce, partitions=100),
+    "consumer, 100 partitions": partial(kafka_tools.consume, partitions=100),
 }
 
 BULK_LOADS = {
@@ -192,15 +200,14 @@ TABLES = {
     "kafka-tools": Table(
         systems=[Flotilla("kafka"), KAFKA],
         warm_up=[TOOL_LOADS["consumer, 6 partitions"]],
-        loads=TOOL_LOADS,
-        extent=lambda seconds: f"{clients.RECORDS_FOR_A_SECOND * seconds:,} records"),
+        loads=TOOL_LOADS),
     "transactions": Table(
         systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
         warm_up=[COMMIT_LOADS[f"commits, {protocol}, 6 partitions, 32 producers"] for protocol in ("TV1", "TV2")],
         loads=BULK_LOADS | COMMIT_LOADS,
         # With a flush for each batch, writing their records would take longer than all the other loads.
         left_out=dict.fromkeys(BULK_LOADS, KAFKA_FLUSHING.name),
-        extent=lambda seconds: f"{seconds} s (producer: {clients.RECORDS_FOR_A_SECOND * seconds:,} records)"),
+        extent=lambda seconds: f"{seconds} s (producer: {transactions.RECORDS_FOR_A_SECOND * seconds:,} records)"),
     "share": Table(
         # The flush is the broker's setting, so it also holds for the topic in which Kafka keeps acknowledgements.
         systems=[Flotilla("kafka"), KAFKA, KAFKA_FLUSHING],
@@ -213,7 +220,7 @@ TABLES = {
         warm_up=[QUEUE_LOADS["6 queues, 192 in flight"]],
         loads=QUEUE_LOADS | {"one queue, 192 in flight, with lapin": partial(clients.lapin, window=192)}),
     "work": Table(
-        systems=[Flotilla("amqp", compresses=False), Rabbit()],
+        systems=[Flotilla("amqp"), Rabbit()],
         warm_up=[WORK_LOADS["6 queues, 192 in flight"]],
         loads=WORK_LOADS),
     "streams": Table(

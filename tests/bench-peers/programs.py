@@ -69,6 +69,23 @@ def lapin() -> Path:
     return BUILT / "lapin" / "release" / "publish-lapin"
 
 
+def delay() -> Path:
+    BUILT.mkdir(parents=True, exist_ok=True)
+    output("cc", "-O2", "-Wall", "-o", BUILT / "delay", HERE / "delay.c")
+    return BUILT / "delay"
+
+
+@functools.cache
+def body_files(size: int) -> list[str]:
+    """Files of random bytes for PerfTest. Together they far exceed the 64 KiB in which LZ4 finds repetitions."""
+    folder = BUILT / "bodies"
+    folder.mkdir(parents=True, exist_ok=True)
+    files = [folder / f"{size}-{number}" for number in range(512)]
+    for file in files:
+        file.write_bytes(os.urandom(size))
+    return list(map(str, files))
+
+
 def use_kafka(version: str) -> None:
     """Chooses the version of Kafka's broker and clients. An empty one is that of tests/clients/peer/pom.xml."""
     os.environ["PEER_KAFKA_VERSION"] = version
@@ -114,7 +131,8 @@ def version_in_name(folder: Path, name: str) -> str:
 
 
 def commit() -> str:
+    """The commit of the measured executable."""
     try:
-        return output("git", "rev-parse", "--short", "HEAD", folder=ROOT)
+        return os.environ.get("FLOTILLA_COMMIT") or output("git", "rev-parse", "--short", "HEAD", folder=ROOT)
     except Missing:
         return "unknown"

@@ -131,6 +131,10 @@ def conditions(results: Results, extent: str, folder: Path, commit: str) -> str:
     rounds = "1 round" if results.rounds == 1 else f"median of {results.rounds} rounds"
     versions = ", ".join(dict.fromkeys(results.versions.values()))
     items = {"Run": f"{extent}, {rounds}", "Machine": machine(folder), "Versions": versions, "Flotilla commit": commit}
+    return bullets(items)
+
+
+def bullets(items: dict[str, str]) -> str:
     lines = [textwrap.fill(f"- {label}: {text}", 120, subsequent_indent="  ") for label, text in items.items()]
     return "\n".join(["", *lines, ""])
 
@@ -149,20 +153,6 @@ def mark(table: str) -> str:
 
 def has_mark(table: str) -> bool:
     return mark(table) in PAGE.read_text(encoding="utf-8")
-
-
-def marked_text(table: str) -> str:
-    return PAGE.read_text(encoding="utf-8").partition(mark(table))[2].partition(END)[0]
-
-
-def condition(table: str, label: str) -> str:
-    """Reads back the first line of an item that `conditions` wrote under a table."""
-    return marked_text(table).split(f"\n- {label}: ")[1].splitlines()[0]
-
-
-def read(table: str) -> list[list[str]]:
-    """The cells of each line of a table of the page."""
-    return [line[2:-2].split(" | ") for line in marked_text(table).splitlines() if line.startswith("|")]
 
 
 def replace(table: str, text: str, page: Path = PAGE) -> None:

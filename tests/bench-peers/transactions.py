@@ -3,12 +3,17 @@
 That program reads back all that a load writes, and fails on a record that is missing, repeated or aborted.
 """
 
+import re
 import time
 
 import clients
+import kafka_tools
 from clients import MESSAGE_BYTES, Cluster, Report, java, measured
+from watch import matching
 
 PARTITIONS = 6
+# ProducerPerformance takes a number of records, where the other clients take a time.
+RECORDS_FOR_A_SECOND = 120_000
 # The level of the feature `transaction.version` at which Java's client speaks each protocol.
 LEVELS = {"TV2": 2, "TV1": 0}
 ABORTS = "a-tenth-aborted"
@@ -23,13 +28,19 @@ def speak(cluster: Cluster, protocol: str) -> None:
 
 
 def producer_test(cluster: Cluster, seconds: int, options: str) -> Report:
-    """ProducerPerformance. A read_committed consumer then counts its records."""
+    """ProducerPerformance, whose first third warms its JVM. A read_committed consumer then counts the records."""
     speak(cluster, "TV2")
-    report = clients.producer_test(cluster, seconds, PARTITIONS, options)
-    backlog = cluster.backlogs.pop(PARTITIONS)
-    java(cluster, f"count {backlog.topic} {backlog.records}", seconds)
-    clients.topic(cluster, "rm", backlog.topic)
-    return report
+    records = RECORDS_FOR_A_SECOND * seconds
+    with kafka_tools.new_topic(cluster, PARTITIONS) as topic:
+        command = kafka_tools.producer_command(cluster, topic, records, f"--warmup-records {records // 3} {options}")
+        lines = cluster.run(command, 30 * seconds)
+        java(cluster, f"count {topic} {records}", seconds)
+
+    summary = matching(lines, r"steady state records sent.* 99th")[0]
+    p50_ms, p99_ms = map(float, re.findall(r"(\d+) ms 50th.* (\d+) ms 99th", summary.text)[0])
+    # The summary's rate counts the time to send the buffered records of the warm-up, but not those records.
+    steady = lines[lines.index(matching(lines, "^In steady state")[0]):]
+    return kafka_tools.producer_rate(steady) | {"p50_ms": p50_ms, "p99_ms": p99_ms}
 
 
 def drain(cluster: Cluster, seconds: int, isolation: str) -> Report:

@@ -5,6 +5,7 @@ import re
 import subprocess
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,6 +22,10 @@ class Line:
     rss_mib: float
 
 
+# Decides from a client's output so far whether to end the client.
+IsDone = Callable[[list[Line]], bool]
+
+
 def sample(text: str, pids: list[int]) -> Line:
     ticks = pages = 0
     for pid in pids:
@@ -34,13 +39,18 @@ def sample(text: str, pids: list[int]) -> Line:
     return Line(text, time.monotonic(), ticks / os.sysconf("SC_CLK_TCK"), pages * os.sysconf("SC_PAGE_SIZE") / 2**20)
 
 
-def watch(command: list[str], pids: list[int], timeout: int, environment: dict[str, str]) -> list[Line]:
+def watch(command: list[str], pids: list[int], timeout: int, environment: dict[str, str],
+          is_done: IsDone | None = None) -> list[Line]:
+    lines = []
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           env=os.environ | environment, text=True, errors="replace") as client:
         timer = threading.Timer(timeout, client.kill)
         timer.start()
         try:
-            lines = [sample(text.rstrip(), pids) for text in client.stdout]
+            for text in client.stdout:
+                lines.append(sample(text.rstrip(), pids))
+                if is_done and is_done(lines):
+                    return lines
             status = client.wait()
         finally:
             timer.cancel()

@@ -1,4 +1,4 @@
-// The loads of Kafka's transactions and share groups, on Kafka's Java client: `Main BOOTSTRAP VERB ARGUMENT...`.
+// The loads that run on Kafka's Java client: `Main BOOTSTRAP VERB ARGUMENT...`.
 // A measured load prints `begin`, `end` and a JSON report. The first failure of any thread ends the program.
 
 import java.util.concurrent.Callable;
@@ -12,6 +12,8 @@ public final class Main {
     Servers servers = new Servers(words[0]);
     switch (words[1]) {
       case "version" -> servers.setTransactionVersion(Short.parseShort(words[2]));
+      case "produce-singly" -> Plain.produceSingly(servers, words[2], number(words[3]), number(words[4]));
+      case "consume-repeatedly" -> Plain.consumeRepeatedly(servers, words[2], number(words[3]));
       case "count" -> Backlog.count(servers, words[2], number(words[3]));
       case "fill" -> Backlog.fill(servers, words[2]);
       case "drain" -> Backlog.drain(servers, words[2], words[3], number(words[4]));

@@ -37,7 +37,7 @@ func openAmqp(o options, number int) (Queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	name := fmt.Sprintf("bench-%d-%d", time.Now().UnixNano(), number)
+	name := queueName(number)
 	arguments := amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": o.replicas}
 	if _, err = channel.QueueDeclare(name, true, false, false, false, arguments); err != nil {
 		return nil, err

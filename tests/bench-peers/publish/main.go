@@ -33,15 +33,22 @@ type options struct {
 	pids            []string
 	batch           int
 	waitAOF, flood  bool
+	rotate          bool
 	// Messages a second for each queue; 0 is as many as its window allows.
 	rate int
 	// Gives the body of the next message.
 	body func() []byte
 }
 
+var runID = time.Now().UnixNano()
+
+func queueName(number int) string {
+	return fmt.Sprintf("bench-%d-%d", runID, number)
+}
+
 func main() {
 	if len(os.Args) < 2 {
-		fail("usage: publish nats|core|amqp|xadd|xreadgroup|setnx --urls URL,... [--batch N] [--waitaof] [--flood] [--rate N] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
+		fail("usage: publish nats|core|amqp|xadd|xreadgroup|setnx --urls URL,... [--batch N] [--waitaof] [--flood] [--rotate] [--rate N] [--window N] [--queues N] [--size BYTES] [--seconds N] [--pids PID,...]")
 	}
 	open := map[string]func(options, int) (Queue, error){
 		"nats": openNats, "core": openSubject, "amqp": openAmqp, "xadd": openWriter, "xreadgroup": openGroup,
@@ -53,6 +60,9 @@ func main() {
 	o, run := parse(os.Args[2:]), measure
 	if o.flood {
 		run = flood
+	}
+	if o.rotate {
+		open = rotating(open)
 	}
 	report, err := run(o, open)
 	if err != nil {
@@ -69,10 +79,12 @@ func parse(arguments []string) options {
 	seconds, warmUp := flags.Int("seconds", 10, ""), flags.Int("warm-up", 1, "")
 	batch, waitAOF := flags.Int("batch", 1, ""), flags.Bool("waitaof", false, "")
 	flood, rate := flags.Bool("flood", false, ""), flags.Int("rate", 0, "")
+	rotate := flags.Bool("rotate", false, "")
 	flags.Parse(arguments)
 	o := options{urls: strings.Split(*urls, ","), window: *window, queues: min(*queues, *window), size: *size, replicas: *replicas}
 	o.seconds, o.warmUp = time.Duration(*seconds)*time.Second, time.Duration(*warmUp)*time.Second
 	o.batch, o.waitAOF, o.flood, o.rate = *batch, *waitAOF, *flood, *rate
+	o.rotate = *rotate
 	o.body = randomBodies(o.size)
 	if *pids != "" {
 		o.pids = strings.Split(*pids, ",")

@@ -44,7 +44,7 @@ func openNats(o options, number int) (Queue, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), natsPatience)
 	defer cancel()
-	name := fmt.Sprintf("bench-%d-%d", time.Now().UnixNano(), number)
+	name := queueName(number)
 	config := jetstream.StreamConfig{Name: name, Subjects: []string{name}, Storage: jetstream.FileStorage, Replicas: o.replicas}
 	if _, err = js.CreateStream(ctx, config); err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func openSubject(o options, number int) (Queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	subscription, err := subscriber.SubscribeSync(fmt.Sprintf("bench-%d-%d", time.Now().UnixNano(), number))
+	subscription, err := subscriber.SubscribeSync(queueName(number))
 	if err != nil {
 		return nil, err
 	}

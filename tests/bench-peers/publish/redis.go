@@ -41,8 +41,9 @@ type confirmed struct{}
 func (confirmed) Wait() error { return nil }
 
 func newStream(o options, number int) *redisStream {
-	client := redis.NewClient(&redis.Options{Addr: o.urls[0], PoolSize: 1, MaxRetries: -1, ReadTimeout: redisPatience})
-	return &redisStream{client, context.Background(), fmt.Sprintf("bench-%d-%d", time.Now().UnixNano(), number), o}
+	address := o.urls[number%len(o.urls)]
+	client := redis.NewClient(&redis.Options{Addr: address, PoolSize: 1, MaxRetries: -1, ReadTimeout: redisPatience})
+	return &redisStream{client, context.Background(), queueName(number), o}
 }
 
 func openWriter(o options, number int) (Queue, error) {

@@ -1,0 +1,118 @@
+"""Formats the headline results for the terminal, README.md, docs/performance.md and docs/benchmarks.md.
+
+Every page shows every headline workload, so a summary cannot omit a loss.
+"""
+
+from collections.abc import Iterable
+
+import chart
+import tables
+from headline_plan import CASES, DELAYED, FLOTILLA, HEADLINES, NETWORKS, TARGETS, WORKLOADS, Case, Target
+from headline_results import Results, Spread
+from programs import ROOT
+
+NOT_MEASURED = "not measured"
+CHART = "![Flotilla's throughput relative to Kafka, RabbitMQ, NATS and Valkey in each workload](docs/headlines.svg)\n"
+
+
+def both(workload: str, network: str) -> list[Case]:
+    return [Case(workload, network), Case(workload, network, HEADLINES[workload].peer)]
+
+
+def cell(spread: Spread | None, form: str) -> str:
+    return format(spread, form) if spread else NOT_MEASURED
+
+
+def listed(values: Iterable[str]) -> str:
+    return ", ".join(sorted(set(values)))
+
+
+def rate(results: Results, case: Case) -> str:
+    text = cell(results.figure(case, "records_per_s"), ",.0f")
+    seconds = results.figure(case, "seconds")
+    if seconds and seconds.lowest < results.seconds:
+        text += f", ended after {seconds.lowest:.0f} s"
+    return text
+
+
+def medians(results: Results, cases: list[Case], key: str) -> str:
+    figures = [results.figure(case, key) for case in cases]
+    return " / ".join(tables.rounded(figure.median) for figure in figures) if all(figures) else ""
+
+
+def details(results: Results, network: str) -> str:
+    rows = []
+    for name, workload in HEADLINES.items():
+        cases = both(name, network)
+        rows.append([f"{workload.peer}: {workload.title}", *(rate(results, case) for case in cases),
+                     cell(results.ratio(*cases), ".2f"),
+                     *(medians(results, cases, key) for key in ("p99_ms", "cpu_us", "rss_mib_sum")),
+                     listed(one.commit for one in results.of(cases[0]))])
+    return tables.grid([NETWORKS[network], "Flotilla, messages/s", "Other system, messages/s", "Ratio", "p99, ms",
+                        "CPU, µs/message", "Memory, MiB", "Commit"], rows)
+
+
+def verdict(results: Results, target: Target) -> str:
+    ratio = results.ratio(target.ours, target.other)
+    if not ratio:
+        return NOT_MEASURED
+    return "met" if ratio.median >= target.ratio_min else "MISSED"
+
+
+def targets(results: Results) -> str:
+    rows = []
+    for target in TARGETS:
+        workload = WORKLOADS[target.ours.workload]
+        other = WORKLOADS[target.other.workload].title if target.other.system == FLOTILLA else target.other.system
+        ratio = results.ratio(target.ours, target.other)
+        rows.append([f"{workload.peer}: {workload.title}", NETWORKS[target.ours.network], other,
+                     f"{ratio:.2f}" if ratio else "", f"{target.ratio_min:g}: {verdict(results, target)}",
+                     listed(one.commit for one in results.of(target.ours))])
+    return tables.grid(["Flotilla's workload", "Network", "Compared with", "Ratio", "Target", "Commit"], rows)
+
+
+def conditions(results: Results) -> dict[str, str]:
+    shown = [one for name in HEADLINES for network in NETWORKS for case in both(name, network)
+             for one in results.of(case)]
+    return {"Run": f"{results.seconds} s, median (lowest to highest) of {len(results.rounds)} rounds",
+            "Machine": listed(one.series.machine for one in shown),
+            "Versions": listed(one.version for one in shown),
+            "Flotilla commit": listed(one.commit for one in shown)}
+
+
+def full(results: Results) -> str:
+    items = conditions(results)
+    delayed = [one.report["round_trip_ms"] for case in CASES if case.network == DELAYED for one in results.of(case)]
+    if delayed:
+        items["Round trip between nodes under load, ms"] = f"{Spread.of(delayed):.2f}"
+    return "\n".join([*(details(results, network) for network in NETWORKS), targets(results)]) + tables.bullets(items)
+
+
+def summary(results: Results) -> str:
+    rows = []
+    for name, workload in HEADLINES.items():
+        rows.append([workload.peer, workload.title])
+        for network in NETWORKS:
+            cases = both(name, network)
+            rows[-1] += [medians(results, cases, "records_per_s"), cell(results.ratio(*cases), ".2f")]
+    headings = [heading for title in NETWORKS.values() for heading in (title, "Ratio")]
+    legend = tables.paragraph("The rates are messages per second, as Flotilla / the other system.")
+    return tables.grid(["Compared with", "Workload", *headings], rows) + legend
+
+
+def is_complete(results: Results) -> bool:
+    return all(results.ratio(*both(name, network)) for name in HEADLINES for network in NETWORKS)
+
+
+def write(results: Results) -> None:
+    rows = []
+    for name, workload in HEADLINES.items():
+        pairs = [both(name, network) for network in NETWORKS]
+        bars = [chart.Bar(results.ratio(*cases), results.figure(cases[0], "records_per_s").median) for cases in pairs]
+        rows.append(chart.Row(workload.peer, workload.title, bars))
+    (ROOT / "docs" / "headlines.svg").write_text(chart.draw(list(NETWORKS.values()), rows), encoding="utf-8")
+
+    footer = tables.bullets(conditions(results))
+    tables.replace("headlines", full(results))
+    tables.replace("headlines", CHART + footer, ROOT / "README.md")
+    tables.replace("headlines", summary(results) + footer, ROOT / "docs" / "performance.md")

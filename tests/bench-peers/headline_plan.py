@@ -1,0 +1,133 @@
+"""The headline workloads, Flotilla's targets, and the order in which the systems take turns.
+
+The workloads are chosen before any tuning. Do not remove one because Flotilla loses it.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+
+import clients
+import kafka_tools
+import nats_bench
+import plan
+from systems import Kafka, Nats, Rabbit, System, Valkey
+
+SECONDS = 30
+ROUNDS = 3
+ROUND_TRIP_MS = 2
+LOOPBACK = "loopback"
+DELAYED = "2ms"
+NETWORKS = {LOOPBACK: "Loopback", DELAYED: f"{ROUND_TRIP_MS} ms between nodes"}
+
+FLOTILLA = "Flotilla"
+PREVIOUS_RELEASE = "428b092b"
+# The reference for JetStream publishing, which became slower in the next release.
+JETSTREAM_REFERENCE = "95145a06"
+PEERS: dict[str, System] = {
+    # tests/clients/peer-kafka shortens these timeouts, which could fence a busy broker.
+    "Kafka": Kafka("Kafka", ("broker.session.timeout.ms=9000", "broker.heartbeat.interval.ms=2000")),
+    "RabbitMQ": Rabbit(),
+    "NATS": Nats(),
+    "Valkey": Valkey(),
+}
+PROTOCOLS = {"Kafka": "kafka", "RabbitMQ": "amqp", "NATS": "nats", "Valkey": "redis"}
+
+
+@dataclass(frozen=True)
+class Workload:
+    peer: str
+    title: str
+    load: plan.Load
+    # The tool repeats one body, so Flotilla must run without compression.
+    repeats_body: bool = False
+
+
+def go(arguments: str) -> plan.Load:
+    return partial(clients.at_all_nodes, arguments=arguments)
+
+
+HEADLINES = {
+    "kafka-6": Workload("Kafka", "Produce, 6 partitions", partial(kafka_tools.produce, partitions=6)),
+    "kafka-100": Workload("Kafka", "Produce, 100 partitions", partial(kafka_tools.produce, partitions=100)),
+    "kafka-single": Workload("Kafka", "Produce, 1 in flight", kafka_tools.produce_singly),
+    "kafka-consume": Workload("Kafka", "Consume a backlog, 6 partitions", partial(kafka_tools.consume, partitions=6)),
+    "amqp-192": Workload("RabbitMQ", "Publish, 6 queues, 192 in flight", go("amqp --rotate --queues=6 --window=192")),
+    "amqp-single": Workload("RabbitMQ", "Publish, 1 in flight", go("amqp --rotate")),
+    "amqp-work": Workload("RabbitMQ", "Publish and consume, 6 queues", plan.WORK_LOADS["6 queues, 192 in flight"]),
+    "nats-192": Workload("NATS", "Publish, 6 streams, 192 in flight", go("nats --rotate --queues=6 --window=192")),
+    "nats-single": Workload("NATS", "Publish, 1 in flight", go("nats --rotate")),
+    "nats-batches": Workload("NATS", "Publish, batches of 500", partial(nats_bench.publishes, subjects=1),
+                             repeats_body=True),
+    "nats-gets": Workload("NATS", "Key-value gets, 8 clients", partial(nats_bench.gets, clients=8), repeats_body=True),
+    "redis-xadd": Workload("Valkey", "XADD, pipelines of 100", go("xadd --rotate --batch=100")),
+    "redis-setnx": Workload("Valkey", "SET NX, 32 clients",
+                            go(f"setnx --queues=32 --window=32 --size={clients.TOKEN_BYTES}")),
+}
+# One Java producer hides the cost of many partitions, so the target for that cost also uses 32 clients.
+WORKLOADS = HEADLINES | {
+    f"partitions-{count}": Workload("Kafka", f"`flotilla bench`, {count} partitions",
+                                    plan.bench(f"{plan.BATCHES} --partitions {count}"))
+    for count in (6, 100)
+}
+
+
+@dataclass(frozen=True)
+class Case:
+    """What each round measures once."""
+
+    workload: str
+    network: str
+    system: str = FLOTILLA
+
+
+@dataclass(frozen=True)
+class Target:
+    ours: Case
+    other: Case
+    ratio_min: float
+
+
+def against(system: str, workload: str, network: str, ratio_min: float) -> Target:
+    return Target(Case(workload, network), Case(workload, network, system), ratio_min)
+
+
+TARGETS = [
+    against("RabbitMQ", "amqp-192", DELAYED, 2),
+    against("NATS", "nats-192", DELAYED, 1.5),
+    against("RabbitMQ", "amqp-single", DELAYED, 1),
+    against("NATS", "nats-single", DELAYED, 1),
+    against(JETSTREAM_REFERENCE, "nats-192", LOOPBACK, 0.95),
+    against(JETSTREAM_REFERENCE, "nats-batches", LOOPBACK, 0.95),
+    against("NATS", "nats-gets", LOOPBACK, 0.8),
+    against("Kafka", "kafka-consume", LOOPBACK, 0.9),
+    Target(Case("kafka-100", LOOPBACK), Case("kafka-6", LOOPBACK), 0.7),
+    Target(Case("partitions-100", LOOPBACK), Case("partitions-6", LOOPBACK), 0.7),
+    *(against(PREVIOUS_RELEASE, workload, network, 0.95) for network in NETWORKS for workload in HEADLINES),
+]
+PEER_CASES = {Case(name, network, workload.peer) for name, workload in HEADLINES.items() for network in NETWORKS}
+CASES = PEER_CASES | {case for target in TARGETS for case in (target.ours, target.other)}
+
+
+@dataclass(frozen=True)
+class Turn:
+    """Cases of one system and network that run on one new cluster."""
+
+    round: int
+    cases: list[Case]
+
+
+def turns(rounds: int) -> Iterator[Turn]:
+    """Each case gets a new cluster, so that no load pays for the cleanup of another. Kafka keeps its warm JVMs."""
+    for peer in PEERS:
+        for network in NETWORKS:
+            cases = [Case(name, network, system) for name, workload in WORKLOADS.items() if workload.peer == peer
+                     for system in (peer, FLOTILLA, PREVIOUS_RELEASE, JETSTREAM_REFERENCE)]
+            cases = [case for case in cases if case in CASES]
+            clusters = [[case for case in cases if case.system == "Kafka"]]
+            clusters += [[case] for case in cases if case.system != "Kafka"]
+
+            for number in range(1, rounds + 1):
+                yield from (Turn(number, cases) for cases in clusters if cases)
+                # A machine that speeds up or slows down must not favor the system that goes first.
+                clusters.reverse()
