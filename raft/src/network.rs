@@ -239,7 +239,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         if self.appends == Lane::Control && self.sleep_state.local_responses.take(self.to.node()) {
-            let responses = input.map(|heartbeat| -> AppendResult { Ok(Ok(heartbeat.prev_log_id)) });
+            let responses = input.take(1).map(|heartbeat| -> AppendResult { Ok(Ok(heartbeat.prev_log_id)) });
             return futures::future::ready(Ok(responses.boxed())).boxed();
         }
 

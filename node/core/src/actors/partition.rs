@@ -104,8 +104,8 @@ pub struct State {
     local: Arc<LocalPartition>,
     linger: Linger,
     compressor: Compressor,
-    /// A timer will send `Lingered`.
-    timed: bool,
+    /// When the next timer sends `Lingered`.
+    timer_at: Option<Instant>,
     /// The Raft group is being woken; appends wait.
     waking: bool,
     /// Since when appends have found no quorum, in this term.
@@ -155,7 +155,7 @@ impl Actor for Partition {
             local,
             linger: Linger::new(LingerLimits::LEADER),
             compressor: Compressor::default(),
-            timed: false,
+            timer_at: None,
             waking: false,
             without_quorum: None,
             term: 0,
@@ -177,7 +177,7 @@ impl Actor for Partition {
                 self.propose(&myself, state).await;
             }
             Message::Lingered => {
-                state.timed = false;
+                state.timer_at = state.timer_at.filter(|at| *at > Instant::now());
                 self.propose(&myself, state).await;
             }
             Message::Woken(outcome) => {
@@ -343,9 +343,10 @@ impl Partition {
 
     /// Sets the timer after which the queued appends are looked at again.
     fn try_again_at(&self, time: Instant, myself: &ActorRef<Message>, state: &mut State) {
-        if self.inbox.is_empty() || std::mem::replace(&mut state.timed, true) {
+        if self.inbox.is_empty() || state.timer_at.is_some_and(|at| at <= time) {
             return;
         }
+        state.timer_at = Some(time);
 
         let actor = myself.clone();
         tokio::spawn(self.task(myself, "linger timer", async move {

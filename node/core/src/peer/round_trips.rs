@@ -1,5 +1,5 @@
 //! Measures the round-trip time to each other node, with a ping that accompanies every heartbeat.
-//! The estimate is the shortest recent sample, so it shows the network's delay and not the load on the two nodes.
+//! The estimate is the shortest recent sample, which is the one that load on the two nodes has delayed least.
 //! It only decides how appends are batched (`log::linger`); no guarantee depends on it.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
