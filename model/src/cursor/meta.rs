@@ -240,7 +240,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 
 /// Decodes the metadata of an entry with `batches` batches; `None` if it is malformed.
 fn read_all(mut bytes: &[u8], batches: usize) -> Option<Vec<MessageMeta>> {
-    let mut metas: Vec<MessageMeta> = Vec::new();
+    let mut metas: Vec<MessageMeta> = Vec::with_capacity(batches.min(bytes.len()));
     while !bytes.is_empty() {
         let meta = MessageMeta::read(&mut bytes)?;
         let in_order = metas.last().is_none_or(|last| last.ordinal < meta.ordinal);

@@ -41,7 +41,7 @@ pub struct Witness {
 pub(crate) struct Reads {
     term: StoredTerm,
     transport: Arc<dyn Transport>,
-    /// Separate from those of `Group::linearize`, whose callers may rely on its heartbeats.
+    /// Separate from those of `Group::linearize`, whose heartbeats also renew the leader's lease.
     confirmations: Confirmations,
     /// The follower that responded first when all were asked, and the time of its response.
     nearest: Mutex<Option<(ReplicaId, Instant)>>,

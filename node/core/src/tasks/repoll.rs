@@ -1,7 +1,7 @@
 //! Lets the parts of one task, such as the reader and the writer of a connection, wake each other cheaply.
 //!
 //! When a task wakes itself, tokio queues it again and unparks another worker thread, which costs more than a small
-//! request. Polling the task again immediately avoids that.
+//! request. Polling the task again immediately avoids that. Such a poll may also end a `yield_now` early.
 //!
 //! Invariant: each wake-up is followed by a poll, and a turn has at most `POLLS_MAX` polls, so other tasks still run.
 use std::future::poll_fn;

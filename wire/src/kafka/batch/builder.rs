@@ -14,8 +14,8 @@ pub struct BatchBuilder {
     /// Those besides the compression.
     attributes: i16,
     producer: (i64, i16, i32),
-    records: BytesMut,
-    scratch: BytesMut,
+    /// Space for the header, followed by the records. Empty until the first record.
+    bytes: BytesMut,
     count: i32,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -29,8 +29,7 @@ impl BatchBuilder {
             compression,
             attributes: 0,
             producer: (NO_PRODUCER, -1, -1),
-            records: BytesMut::new(),
-            scratch: BytesMut::new(),
+            bytes: BytesMut::new(),
             count: 0,
             base_timestamp: 0,
             max_timestamp: i64::MIN,
@@ -73,10 +72,21 @@ impl BatchBuilder {
             self.base_timestamp = timestamp_ms;
         }
         self.max_timestamp = self.max_timestamp.max(timestamp_ms);
-        let body = &mut self.scratch;
-        body.clear();
+        let timestamp_delta = timestamp_ms.wrapping_sub(self.base_timestamp);
+
+        let mut length = 1 + varlong_bytes(timestamp_delta) + varlong_bytes(self.count.into());
+        length += nullable_bytes(key) + nullable_bytes(value) + varlong_bytes(headers.len() as i64);
+        for (name, value) in headers {
+            length += nullable_bytes(Some(name)) + nullable_bytes(*value);
+        }
+
+        let header_space = if self.count == 0 { HEADER_BYTES } else { 0 };
+        let body = &mut self.bytes;
+        body.reserve(header_space + varlong_bytes(length as i64) + length);
+        body.put_bytes(0, header_space);
+        put_varlong(body, length as i64);
         body.put_u8(0);
-        put_varlong(body, timestamp_ms.wrapping_sub(self.base_timestamp));
+        put_varlong(body, timestamp_delta);
         put_varlong(body, self.count.into());
         put_nullable(body, key);
         put_nullable(body, value);
@@ -85,8 +95,6 @@ impl BatchBuilder {
             put_nullable(body, Some(name));
             put_nullable(body, *value);
         }
-        put_varlong(&mut self.records, self.scratch.len() as i64);
-        self.records.put_slice(&self.scratch);
         self.count += 1;
     }
 
@@ -105,21 +113,23 @@ impl BatchBuilder {
     /// Bytes of the records so far, before compression.
     #[must_use]
     pub fn uncompressed_bytes(&self) -> usize {
-        self.records.len()
+        self.bytes.len().saturating_sub(HEADER_BYTES)
     }
 
     /// The batch, with base offset 0 and no leader epoch, as producers send it.
     ///
     /// # Errors
     /// [`BatchError::Count`] without records; [`BatchError::TooLarge`] above 2 GiB; [`BatchError::Compression`].
-    pub fn build(self) -> Result<Bytes> {
+    pub fn build(mut self) -> Result<Bytes> {
         if self.count == 0 {
             return Err(BatchError::Count { records: 0, last_offset_delta: -1 });
         }
-        let body = match self.compression {
-            Compression::None => self.records.freeze(),
-            codec => codec.compress(&self.records)?.into(),
+        let records = &self.bytes[HEADER_BYTES..];
+        let compressed: Option<Bytes> = match self.compression {
+            Compression::None => None,
+            codec => Some(codec.compress(records)?.into()),
         };
+        let body = compressed.as_deref().unwrap_or(records);
         let bytes = HEADER_BYTES + body.len();
         let too_large = |_| BatchError::TooLarge { bytes, max: i32::MAX as usize };
         let mut header = BatchHeader {
@@ -136,8 +146,14 @@ impl BatchBuilder {
             base_sequence: self.producer.2,
             record_count: self.count,
         };
-        header.crc = header.crc_with(&body);
-        Ok(joined(&header, &body))
+        header.crc = header.crc_with(body);
+
+        // A buffer that has grown has spare capacity, which a cached batch would keep.
+        if compressed.is_some() || self.count > 1 {
+            return Ok(joined(&header, body));
+        }
+        self.bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+        Ok(self.bytes.freeze())
     }
 }
 
@@ -151,11 +167,39 @@ pub(super) fn put_nullable(buf: &mut BytesMut, value: Option<&[u8]>) {
     }
 }
 
+fn nullable_bytes(value: Option<&[u8]>) -> usize {
+    value.map_or(varlong_bytes(-1), |value| varlong_bytes(value.len() as i64) + value.len())
+}
+
+const fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
+const fn varlong_bytes(value: i64) -> usize {
+    (zigzag(value) | 1).ilog2() as usize / 7 + 1
+}
+
 fn put_varlong(buf: &mut BytesMut, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
+    let mut rest = zigzag(value);
     while rest >= 0x80 {
         buf.put_u8(rest as u8 | 0x80);
         rest >>= 7;
     }
     buf.put_u8(rest as u8);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_computed_length_of_a_varlong_is_its_written_length() {
+        for power in (0..64).map(|shift| 1_i64 << shift) {
+            for value in [power, power.wrapping_sub(1), power.wrapping_neg(), !power] {
+                let mut written = BytesMut::new();
+                put_varlong(&mut written, value);
+                assert_eq!(varlong_bytes(value), written.len(), "{value}");
+            }
+        }
+    }
 }
