@@ -8,44 +8,47 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::report::Report;
 use crate::trial::{Outcome, Trial};
 
 /// Events shown before the first that differs.
 const BEFORE: usize = 5;
 
-/// Runs each seed twice; fails if two runs differ.
+/// Runs each seed twice; fails if two runs differ, or break a promise.
 pub async fn run(seeds: RangeInclusive<u64>) -> ExitCode {
-    let mut equal = true;
+    let mut code = ExitCode::SUCCESS;
     for seed in seeds {
         let logs = ["a", "b"].map(|run| log_path(seed, run));
-        let (one, other) = tokio::join!(trial(seed, &logs[0], None), trial(seed, &logs[1], Some("info")));
-        let difference = one.and_then(|one| Ok((one, other?))).and_then(|(one, other)| {
-            let difference = first_difference(&logs[0], &logs[1])?;
-            Ok((one != other).then(|| format!("hashes {one} and {other}")).into_iter().chain(difference).last())
-        });
-        match difference {
-            Ok(None) => println!("seed {seed}: two runs, the same events"),
-            Ok(Some(difference)) => {
-                equal = false;
-                println!("seed {seed}: two runs differ\n{difference}");
-            }
+        match run_twice(seed, &logs).await {
+            Ok(()) => println!("seed {seed}: two runs, the same events"),
             Err(error) => {
-                equal = false;
+                code = ExitCode::FAILURE;
                 println!("seed {seed}: {error:#}");
             }
         }
         logs.iter().for_each(|log| drop(std::fs::remove_file(log)));
     }
-    if equal { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    code
+}
+
+async fn run_twice(seed: u64, logs: &[PathBuf; 2]) -> anyhow::Result<()> {
+    let (one, other) = tokio::join!(trial(seed, &logs[0], None), trial(seed, &logs[1], Some("info")));
+    let (one, other) = (one?, other?);
+    if let Some(difference) = first_difference(&logs[0], &logs[1])? {
+        anyhow::bail!("two runs differ\n{difference}");
+    }
+    anyhow::ensure!(one.hash == other.hash, "two runs differ\nhashes {} and {}", one.hash, other.hash);
+    anyhow::ensure!(one.violations.is_empty(), "both runs fail\n{}", one.violations.join("\n"));
+    Ok(())
 }
 
 fn log_path(seed: u64, run: &str) -> PathBuf {
     std::env::temp_dir().join(format!("flotilla-events-{}-{seed}-{run}", std::process::id()))
 }
 
-async fn trial(seed: u64, events: &Path, log: Option<&'static str>) -> anyhow::Result<String> {
+async fn trial(seed: u64, events: &Path, log: Option<&'static str>) -> anyhow::Result<Report> {
     match (Trial { events: Some(events.to_owned()), log, ..Trial::of(seed) }).run().await {
-        Outcome::Ended(report) => Ok(report.hash),
+        Outcome::Ended(report) => Ok(report),
         Outcome::Broken(words) => anyhow::bail!("no verdict: {words}"),
     }
 }

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
+/// These seeds run twice, which also checks their promises.
+const REPEATED_SEEDS: u64 = 4;
 const FIRST_SEEDS: u64 = 14;
 const LAST_SEED: u64 = 600;
 
@@ -22,12 +24,13 @@ fn succeeds(arguments: &[&str]) -> bool {
 
 #[test]
 fn a_seed_decides_everything() {
-    assert!(succeeds(&["determinism", "--seeds", "1..4"]), "a seed does not decide everything");
+    let seeds = format!("1..{REPEATED_SEEDS}");
+    assert!(succeeds(&["determinism", "--seeds", &seeds]), "a seed fails, or does not decide everything");
 }
 
 #[test]
 fn the_first_seeds_keep_every_promise() {
-    sweep(&format!("1..{FIRST_SEEDS}"));
+    sweep(&format!("{}..{FIRST_SEEDS}", REPEATED_SEEDS + 1));
 }
 
 #[test]

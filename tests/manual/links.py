@@ -8,6 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import search_terms
@@ -39,6 +40,7 @@ def anchor(heading: str) -> str:
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
+@cache
 def anchors(page: Path) -> set[str]:
     text = prose(page)
     headings = re.findall(r"^#+ (.*)", text, re.M)
