@@ -4,7 +4,7 @@ mod bounded;
 mod expiring;
 mod hung;
 pub mod ordered;
-mod pipelined;
+pub mod pipelined;
 mod single;
 mod unconfirmed;
 

@@ -1,15 +1,17 @@
 //! The operations whose round trips `world::round_trips` counts. Each is timed after a warm-up, so the time includes no
 //! connection setup and no search for a leader.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use futures::future::{FutureExt, LocalBoxFuture, try_join};
 use model::transaction::Outcome;
 use tokio::time::sleep;
 use wire::amqp::Properties;
-use wire::amqp::method::{Method, basic, queue};
+use wire::amqp::method::queue;
 
+use super::probes::pipelined::note_confirm;
 use super::probes::{confirming, delivery, publish};
 use super::queues::client::{Connection, short};
 use super::transactions::session::{Protocol, Refusal, Session};
@@ -111,13 +113,11 @@ async fn publish_burst(node: u32) -> anyhow::Result<Duration> {
         connection.publish("", SHIPMENTS, &Properties::default(), BODY).await?;
     }
 
-    loop {
-        match connection.answered().await? {
-            Method::Basic(basic::Method::Ack(ack)) if ack.delivery_tag > BURST_MESSAGES => return Ok(now() - began),
-            Method::Basic(basic::Method::Ack(_)) => {}
-            other => bail!("{other:?}"),
-        }
+    let mut unconfirmed: BTreeSet<u64> = (2..=BURST_MESSAGES + 1).collect();
+    while !unconfirmed.is_empty() {
+        note_confirm(&mut unconfirmed, &connection.answered().await?)?;
     }
+    Ok(now() - began)
 }
 
 async fn declare_existing(node: u32) -> anyhow::Result<Duration> {

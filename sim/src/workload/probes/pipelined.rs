@@ -52,7 +52,7 @@ async fn publish(probe: &mut Probe, burst: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn note_confirm(unconfirmed: &mut BTreeSet<u64>, method: &Method) -> anyhow::Result<()> {
+pub fn note_confirm(unconfirmed: &mut BTreeSet<u64>, method: &Method) -> anyhow::Result<()> {
     let Method::Basic(basic::Method::Ack(ack)) = method else { anyhow::bail!("{method:?}") };
     unconfirmed.retain(|tag| if ack.multiple { *tag > ack.delivery_tag } else { *tag != ack.delivery_tag });
     Ok(())
