@@ -13,9 +13,10 @@ use tokio::time::Instant;
 const ROWS_MAX: usize = 1_024;
 /// Bounds the memory of the rows.
 const BYTES_MAX: usize = 2 << 20;
-/// Bound the entries that overtake the rows, which a start after a crash applies again. The bound grows with the rows,
+/// Bounds the entries that overtake the rows, which a start after a crash applies again. The bound grows with the rows,
 /// or a hundred busy logs would write their rows for nearly every entry.
 const PASSED_BYTES_PER_ROW: usize = 64 << 10;
+/// The same bound while there are few rows.
 const PASSED_BYTES_MIN: usize = 2 << 20;
 /// Older rows leave with the next entry or row, so a store with few writes keeps its rows current.
 const AGE_MAX: Duration = Duration::from_millis(500);

@@ -108,7 +108,7 @@ impl Reader {
                     self.rereads.keep((group, found.edited), &cold);
                 }
                 if pauses {
-                    self.pause(bytes_of(&cold), since.elapsed()).await;
+                    self.pause(group, bytes_of(&cold), since.elapsed()).await;
                 }
                 return self.join(group, found.cold, cold, found.entries, max_bytes);
             }
@@ -117,8 +117,9 @@ impl Reader {
     }
 
     /// Pauses if `bytes` complete the next `ASIDE_BYTES`. The pause ends early once this node's leaders have taken half
-    /// as many bytes from clients: a reader that is slower than the producers would never catch up.
-    async fn pause(&self, bytes: usize, took: Duration) {
+    /// as many bytes from clients: a reader that is slower than the producers would never catch up. For a reader on a
+    /// follower, the growth of its log counts in the same way.
+    async fn pause(&self, group: GroupId, bytes: usize, took: Duration) {
         let stats = &self.tails.stats;
         if !stats.read_aside(bytes, ASIDE_BYTES) {
             return;
@@ -126,11 +127,13 @@ impl Reader {
         let proposed = || stats.proposed_bytes.load(Relaxed);
         let mut now = Instant::now();
         let before = proposed();
+        let log_bytes = self.tails.bytes(group);
         let end = now + took.saturating_mul(self.aside_pauses).min(ASIDE_PAUSE_MAX);
         loop {
             now += ASIDE_PAUSE_STEP;
             tokio::time::sleep_until(now).await;
-            if now >= end || proposed() - before >= bytes as u64 / 2 {
+            let grown = self.tails.bytes(group).saturating_sub(log_bytes);
+            if now >= end || grown.max(proposed() - before) >= bytes as u64 / 2 {
                 return;
             }
         }

@@ -79,3 +79,27 @@ async fn a_read_is_as_long_as_its_limit_allows_however_far_it_begins_from_the_ca
         assert!(first_ten.eq((from..=40).take(10)), "{} entries from {from}", read.len());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_on_a_follower_pauses_less_while_its_log_grows() {
+    let disk = SimDisk::new(1);
+    let options = Options { tail_bytes: 0, aside_pauses: 100, ..Options::default() };
+    let (writer, reader) = storage::open(disk.open(), options).unwrap();
+    append(&writer, GROUP, entries(1..=4, 1, ENTRY_BYTES)).await.unwrap();
+    disk.set_read(Duration::from_millis(1));
+
+    let replicate = async {
+        for index in 5..=40 {
+            writer.append(GROUP, entries(index..=index, 1, ENTRY_BYTES), Box::new(|_| {}));
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let read = async {
+        for index in 1..=4 {
+            let since = Instant::now();
+            term_at(&reader, index).await;
+            assert!(since.elapsed() < Duration::from_millis(10), "a full pause alone takes 10 ms");
+        }
+    };
+    tokio::join!(replicate, read);
+}

@@ -186,7 +186,7 @@ pub async fn read_length(io: &mut (impl AsyncRead + Unpin), max: usize) -> io::R
     Ok(Some(length))
 }
 
-/// Reads the `length` bytes that [`read_length`] announced. The buffer grows as bytes arrive. Not cancel safe.
+/// Reads the `length` bytes that [`read_length`] announced. A large buffer grows as bytes arrive. Not cancel safe.
 ///
 /// # Errors
 /// The connection or [`Frame::decode`] fails. `TimedOut` if nothing arrives for `STALL_MAX`, since the reader holds
