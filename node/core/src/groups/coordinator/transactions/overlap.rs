@@ -2,9 +2,10 @@
 //! to its writes (ADR 062). Below storage level 6, no transaction has a predecessor, and nothing is announced.
 //! Invariant: an `Add` succeeds only when all markers of the predecessor are applied. A batch of the older protocol
 //! does not name its transaction, so it would join the predecessor in a partition that lacks the marker.
-use model::coordinator::transaction::{Changed, TransactionChange, TransactionCode, TransactionState};
+use model::coordinator::transaction::{Changed, Marker, TransactionChange, TransactionCode, TransactionState};
 use model::level::Level;
 use model::planted::{self, Bug};
+use model::transaction::Outcome;
 use tokio::time::Instant;
 
 use super::Admitted;
@@ -22,11 +23,17 @@ pub(super) fn change(coordinator: &Coordinator, request: &TransactionRequest) ->
     coordinator.context.image.borrow().require(Level::V6).ok()?;
 
     coordinator.read_transaction(&request.id, |known| {
-        if known.can_overlap(participants) {
+        if known.can_overlap(participants) && !known.marker().is_some_and(may_leave_batches) {
             return Some(TransactionChange::AddOverlapping { producer: *producer, participants: participants.clone() });
         }
         (known.state == TransactionState::Ongoing).then(|| request.change.clone())
     })?
+}
+
+/// After an abort that keeps the epoch, an abandoned batch may still wait for its verification. The successor's consent
+/// would admit that batch.
+fn may_leave_batches(marker: Marker) -> bool {
+    marker.end.outcome == Outcome::Abort && marker.end.next_epoch == marker.producer.epoch
 }
 
 /// Responds to an applied `Add`, or holds the response for the predecessor's markers.
@@ -40,7 +47,7 @@ pub(super) fn respond(coordinator: &mut Coordinator, mut admitted: Admitted, cha
     if must_wait || is_from_client {
         announce(coordinator, &mut admitted);
     }
-    // The client could not write while it waited, so its timeout starts again.
+    // The client could not write while it waited, so its timeout starts again, as after a failover.
     if is_from_client && admitted.added.is_some() {
         coordinator.set_timer(&id, None);
         coordinator.follow_timer(&id, now);
