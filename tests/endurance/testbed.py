@@ -27,8 +27,9 @@ NODES = (1, 2, 3)
 # This node is never restarted, because a restart would hide a leak.
 SURVIVOR = 1
 RETENTION_S = 600
-# How long abandoned queues, groups, keys and ids remain.
-EXPIRY_S = 180
+# How long abandoned queues, groups, keys and ids remain. A new leader can start this time again, so it is well below
+# the interval of the faults.
+EXPIRY_S = 90
 REQUEST_TIMEOUT_S = 20
 FAULT_S = 8
 FAULTS = [(signal.SIGKILL, [2]), (signal.SIGSTOP, [SURVIVOR]), (signal.SIGTERM, [3]), (signal.SIGSTOP, [2]),
