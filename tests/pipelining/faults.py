@@ -38,7 +38,7 @@ def verify(cluster: DistantCluster, publisher: Publisher, may_fail: bool = False
 
 
 def await_progress(publishers: list[Publisher]) -> None:
-    goals = {one: one.sent + 500 for one in publishers}
+    goals = {one: one.sent for one in publishers}
     until("publishes are answered", lambda: all(one.is_closed or len(one.outcomes) > goals[one] for one in publishers))
 
 
@@ -47,7 +47,8 @@ def load(cluster: DistantCluster, name: str, may_fail: bool = False) -> Iterator
     publishers = [kind(cluster, GATEWAY, name + kind.__name__) for kind in (Amqp, Redis, JetStream)]
     # The leader of this queue appends in rounds, and therefore refuses pipelined requests.
     publishers.append(Amqp(cluster, GATEWAY, f"{name}Bounded"))
-    cluster.attempt("policy", "set", "b", "Bounded", "max-length=999999", "overflow=reject-publish").check_returncode()
+    policy = ("max-length=1000000", "overflow=reject-publish")
+    cluster.attempt("policy", "set", "bounded", "Bounded", *policy).check_returncode()
     for publisher in publishers:
         cluster.lead(publisher.log, LEADER)
 

@@ -5,6 +5,7 @@ import socket
 import struct
 import threading
 import time
+import uuid
 from contextlib import suppress
 
 import amqp
@@ -47,7 +48,7 @@ class Publisher:
         threading.Thread(target=self.read_responses, daemon=True).start()
         with suppress(OSError):
             while not stop.is_set():
-                if self.sent - len(self.outcomes) < 4_000:
+                if self.sent - len(self.outcomes) < 1_500:
                     self.send(10)
                 time.sleep(0.005)
 
@@ -57,7 +58,8 @@ class Publisher:
 
 class Amqp(Publisher):
     def __init__(self, cluster: DistantCluster, node: int, log: str) -> None:
-        self.connection = amqp.Connection(cluster.addresses("amqp", node))
+        # By default, py-amqp drops a connection after one second of backpressure.
+        self.connection = amqp.Connection(cluster.addresses("amqp", node), socket_settings={socket.TCP_USER_TIMEOUT: 0})
         self.connection.connect()
         self.channel = self.connection.channel()
         self.channel.queue_declare(log, durable=True, auto_delete=False)
@@ -97,16 +99,17 @@ class JetStream(Publisher):
     def __init__(self, cluster: DistantCluster, node: int, log: str) -> None:
         super().__init__(socket.create_connection(("127.0.0.1", cluster.port("nats", node))), log)
         config = json.dumps({"name": log, "subjects": [log], "num_replicas": 3})
-        self.socket.sendall(b'CONNECT {"verbose":false}\r\nSUB ack.* 1\r\n')
-        self.socket.sendall(f"PUB $JS.API.STREAM.CREATE.{log} ack.0 {len(config)}\r\n{config}\r\n".encode())
+        self.inbox = uuid.uuid4().hex
+        self.socket.sendall(b'CONNECT {"verbose":false}\r\nSUB %s.* 1\r\n' % self.inbox.encode())
+        self.socket.sendall(f"PUB $JS.API.STREAM.CREATE.{log} {self.inbox}.0 {len(config)}\r\n{config}\r\n".encode())
         while not self.outcomes:
             self.read_response()
         assert self.outcomes.pop(0)
 
     def encode(self, number: int, body: bytes) -> bytes:
-        return b"PUB %s ack.%d %d\r\n%s\r\n" % (self.log.encode(), number, len(body), body)
+        return b"PUB %s %s.%d %d\r\n%s\r\n" % (self.log.encode(), self.inbox.encode(), number, len(body), body)
 
     def read_response(self) -> None:
         words = self.input.readline().split()
         if words[0] == b"MSG":
-            self.outcomes[int(words[1].removeprefix(b"ack."))] = b'"error"' not in self.input.readline()
+            self.outcomes[int(words[1].partition(b".")[2])] = b'"error"' not in self.input.readline()
