@@ -1,5 +1,7 @@
 //! Names and labels of the metrics; alerts and dashboards name none that does not exist.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 #[test]
