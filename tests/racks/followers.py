@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -148,8 +149,14 @@ def consumers_read_locally_through_kills_and_rebalances() -> None:
 
     cluster.add(4)
     cluster.await_health()
-    cluster.cli("rebalance", "apply")
-    orders.await_local_reads({3, 4})
+    with ThreadPoolExecutor() as threads:
+        rebalance = threads.submit(cluster.cli, "rebalance", "apply", "--watch")
+        until("the replicas have moved", lambda: orders.write_and_read() and rebalance.done())
+        rebalance.result()
+    partitions = json.loads(cluster.cli("topic", "describe", "orders", "-o", "json"))["partitions"]
+    in_rack = {node for partition in partitions for node in partition["replicas"] if RACKS[node] == "c"}
+    assert 4 in in_rack, partitions
+    orders.await_local_reads(in_rack)
     cluster.await_health()
 
     orders.join("a")
