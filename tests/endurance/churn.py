@@ -16,6 +16,10 @@ from nats.js.errors import KeyNotFoundError
 from testbed import EXPIRY_S, REQUEST_TIMEOUT_S, Testbed, produce
 from traffic import JetStream, Redis, Shares, new_id
 
+UNDELETED_GROUPS_MAX = 10
+
+undeleted_groups: set[str] = set()
+
 
 def first(poll: Callable[[], Any]) -> Any:
     deadline = time.monotonic() + REQUEST_TIMEOUT_S
@@ -52,13 +56,20 @@ def topics(cluster: Testbed, name: str) -> None:
 
 
 def share_groups(cluster: Testbed, name: str) -> None:
+    """If a fault hides that a member left, its group is not empty until the session ends. A later run deletes it."""
+    undeleted_groups.add(name)
     with cluster.share_consumer(name) as consumer:
         consumer.subscribe([Shares.log])
         for record in first(lambda: consumer.poll(1)):
             consumer.acknowledge(record, AcknowledgeType.ACCEPT)
         consumer.commit_sync()
+
     admin = cluster.admin()
-    complete(admin.delete_consumer_groups([name]), KafkaError.GROUP_ID_NOT_FOUND)
+    for group, deletion in admin.delete_consumer_groups(list(undeleted_groups)).items():
+        error = deletion.exception()
+        if not error or error.args[0].code() == KafkaError.GROUP_ID_NOT_FOUND:
+            undeleted_groups.remove(group)
+    assert len(undeleted_groups) <= UNDELETED_GROUPS_MAX, "share groups cannot be deleted"
 
 
 def queues(cluster: Testbed, name: str) -> None:

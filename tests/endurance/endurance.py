@@ -24,7 +24,7 @@ FULL_MINUTES = 120
 SAMPLE_INTERVAL_S = 10
 # Each of the compared periods contains every fault twice.
 FAULT_INTERVAL_S = 180
-# Longer than a fault and the timeouts of a group's session and of a transaction together.
+# Longer than the timeouts of a group's session and of a transaction together.
 STALL_S = 150
 # The archive may miss recovery points during a fault, but not until the next fault.
 METRIC_MAXIMUMS = {"broken_invariants": 0, "actor_restarts_total": 0, "quarantined_replicas": 0,
@@ -72,6 +72,7 @@ class Run:
 
         self.timeline = Timeline()
         self.fault_minutes: list[float] = []
+        self.last_fault_s = 0.0
         self.began = time.monotonic()
 
     def elapsed(self) -> float:
@@ -93,7 +94,9 @@ class Run:
         fault, nodes = FAULTS[len(self.fault_minutes) % len(FAULTS)]
         self.fault_minutes.append(self.elapsed() / 60)
         report(f"fault {len(self.fault_minutes)}: {fault.name} to the nodes {nodes}")
+        began = time.monotonic()
         self.cluster.inject(fault, nodes)
+        self.last_fault_s = time.monotonic() - began
         self.wake_late_readers()
 
     def wake_late_readers(self) -> None:
@@ -124,16 +127,17 @@ class Run:
                 if value > maximum:
                     fail(f"flotilla_{metric} is above {maximum} on {node}")
 
-        now = time.monotonic()
+        # A restart can take long on a busy machine, and clients cannot work without a quorum.
+        overdue = time.monotonic() - STALL_S - self.last_fault_s
         for worker in self.workers:
-            if now - worker.progressed > STALL_S:
+            if worker.progressed < overdue:
                 fail(f"{worker.name} has made no progress for {STALL_S} s")
         # A load that fades would hide growth.
         for name, seconds in sample["seconds behind"].items():
             if seconds > 2 * STALL_S:
                 fail(f"{name} is more than {2 * STALL_S} s behind its schedule")
-        self.check_received(LIVE, now - STALL_S)
-        self.check_received(LATE, now - STALL_S - FAULT_INTERVAL_S)
+        self.check_received(LIVE, overdue)
+        self.check_received(LATE, overdue - FAULT_INTERVAL_S)
 
     def check_received(self, reader: str, before: float) -> None:
         for traffic in self.traffic:
