@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from confluent_kafka import Consumer, KafkaError, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from distant import DistantCluster
 from harness import TIMEOUT_S, report, run_scenarios, scenario, session, until
 from publishers import Amqp, JetStream, Publisher, Redis
@@ -17,7 +17,7 @@ LEADER = 2
 
 def stored(cluster: DistantCluster, log: str) -> Iterator[bytes]:
     consumer = Consumer({"bootstrap.servers": cluster.addresses("kafka"), "group.id": "reader", "log_level": 0,
-                         "enable.auto.commit": False, "enable.partition.eof": True})
+                         "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10})
     consumer.assign([TopicPartition(log, 0, 0)])
     while not (record := consumer.poll(TIMEOUT_S)).error():
         yield b"".join([record.value() or b"", *(value for _, value in record.headers() or [])])
@@ -94,18 +94,22 @@ def the_leader_is_killed(cluster: DistantCluster) -> None:
 @scenario
 def a_first_copy_before_the_tail_is_found(cluster: DistantCluster) -> None:
     publisher = Amqp(cluster, GATEWAY, "busy")
-    other = Amqp(cluster, LEADER, "busy")
-    other.padding = b"other"
     cluster.lead("busy", LEADER)
-    for one in (publisher, other):
-        threading.Thread(target=one.read_responses, daemon=True).start()
+    threading.Thread(target=publisher.read_responses, daemon=True).start()
     publisher.send(1)
     until("the gateway knows the leader", publisher.is_done)
+    producer = Producer({"bootstrap.servers": cluster.addresses("kafka"), "linger.ms": 1_000, "log_level": 0})
+    producer.produce("busy", b"filler")
+    assert producer.flush(TIMEOUT_S) == 0
 
+    # The muted node gives up its leadership after a few seconds, so one Kafka batch fills the tail quickly.
     cluster.proxy.muted = cluster.port("peer", LEADER)
-    publisher.send(2_000)
-    other.send(10_000)
-    until("other messages fill the tail", other.is_done)
+    publisher.send(20)
+    until("a first copy is stored", lambda: len(list(stored(cluster, "busy"))) > 2)
+    for _ in range(5_000):
+        producer.produce("busy", b"filler")
+    assert producer.flush(TIMEOUT_S) == 0
+    assert not publisher.is_done()
     cluster.nodes[LEADER].kill()
     cluster.proxy.muted = None
     verify(cluster, publisher)
