@@ -33,6 +33,7 @@ pub async fn list(request: &Request) -> Result<Page> {
 }
 
 fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> Markup {
+    const PARTITION_LINKS_MAX: usize = 10;
     let heads = ["Transactional id", "State", "#Age", "#Timeout", "#Partitions", "#Groups", ""];
     let mut listing = Listing::new(request, "page", heads);
     let transactions = listing.page(transactions, |it| {
@@ -46,7 +47,14 @@ fn transaction_table(request: &Request, transactions: &[TransactionReport]) -> M
             @let is_open = it.state == "Ongoing";
             tr {
                 td.name { (spaced(&it.id)) }
-                td { (badge(if is_open { "good" } else { "plain" }, &it.state)) }
+                td {
+                    (badge(if is_open { "good" } else { "plain" }, &it.state))
+                    @if !is_open {
+                        @for one in it.partitions.iter().take(PARTITION_LINKS_MAX) {
+                            " " (partition_link(&one.topic, PartitionIndex(one.partition)))
+                        }
+                    }
+                }
                 (numbers(&[
                     optional(it.age_ms.map(|ms| duration(ms.unsigned_abs()))),
                     duration(it.timeout_ms.unsigned_abs().into()),

@@ -59,7 +59,8 @@ impl HeldPartition {
         };
         format!(
             "Check the producer, and restart it if it hangs. The transaction timeout is {}. To abort the transaction \
-             now and discard its records, run `flotilla transaction abort {}`.",
+             now and discard its records, run `flotilla transaction abort {}`. If `flotilla transaction ls` shows \
+             it as PrepareCommit or PrepareAbort, it is already decided: check its partitions instead.",
             in_seconds(timeout_ms),
             argument(id).unwrap_or_else(|| "ID".to_owned())
         )

@@ -68,7 +68,7 @@ pub struct AddressedMarker {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardTransactions {
-    /// In the order of the ids, each with the key of its latest transaction.
+    /// In the order of the ids, with a predecessor before its id's latest transaction.
     pub rows: Vec<(TransactionKey, TransactionReport)>,
     /// Whether further rows did not fit the answer.
     pub is_cut: bool,

@@ -39,7 +39,7 @@ impl Groups {
         dry_run: bool,
     ) -> Result<TransactionReport, NotAborted> {
         self.may_abort(caller)?;
-        let (key, report) = self.look_up_id(id).await?.ok_or(NotAborted::UnknownId)?;
+        let (key, report) = self.look_up_id(id).await?.pop().ok_or(NotAborted::UnknownId)?;
         check_open(&report)?;
         if !dry_run {
             self.abort_at_coordinator(key, id).await?;

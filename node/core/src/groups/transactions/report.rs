@@ -26,6 +26,8 @@ use crate::rpc::transactions::{
 
 /// A shard's list for another node ends after so many bytes, well within a frame.
 const LIST_BYTES_MAX: usize = 16 << 20;
+/// A predecessor is reported once it has overlapped its successor for this long. Most complete within milliseconds.
+const PREDECESSOR_STUCK_MS: i64 = 2_000;
 
 impl Groups {
     /// ListTransactions: the ids of the shards that this node leads, and that the caller may describe.
@@ -79,9 +81,9 @@ impl Groups {
         Gathered { rows, lacks: lacks(&lacking) }
     }
 
-    /// One id, from any node. `None`: there is no such id.
+    /// One id, from any node: its stuck predecessor, or else its latest transaction. `None`: there is no such id.
     pub async fn transaction(&self, id: &str) -> Result<Option<TransactionReport>, AskError> {
-        Ok(self.look_up_id(id).await?.map(|(_, report)| report))
+        Ok(self.look_up_id(id).await?.into_iter().next().map(|(_, report)| report))
     }
 
     /// The ids of unfinished transactions, without their partitions and groups. A key is missing if its coordinator
@@ -149,9 +151,12 @@ impl Groups {
         if self.check_level().is_ok() { shards as i32 } else { 0 }
     }
 
-    pub(super) async fn look_up_id(&self, id: &str) -> Result<Option<(TransactionKey, TransactionReport)>, AskError> {
-        let Some((_, shard)) = self.image().shard_of(id).filter(|_| self.check_id(id).is_ok()) else { return Ok(None) };
-        Ok(self.list_shard(shard.0, TransactionFilter::Id(id.to_owned())).await?.rows.pop())
+    /// The id's transactions, oldest first.
+    pub(super) async fn look_up_id(&self, id: &str) -> Result<Vec<(TransactionKey, TransactionReport)>, AskError> {
+        let Some((_, shard)) = self.image().shard_of(id).filter(|_| self.check_id(id).is_ok()) else {
+            return Ok(Vec::new());
+        };
+        Ok(self.list_shard(shard.0, TransactionFilter::Id(id.to_owned())).await?.rows)
     }
 
     /// The keys whose shard has answered. `None`: the transaction is complete or unknown.
@@ -204,13 +209,14 @@ impl Groups {
         shard: i32,
         filter: &TransactionFilter,
     ) -> ShardTransactions {
-        let none = Participants::default();
+        let now_ms = self.clock.wall_ms();
         let mut rows = Vec::new();
         let mut bytes = 0;
         // A participant aborts a transaction whose key is missing, so a lookup by key must also find predecessors.
         let is_by_key = matches!(filter, TransactionFilter::Keys(_));
         let candidates = machine.transactions().flat_map(|(id, latest)| {
-            let predecessor = latest.predecessor.as_deref().filter(|_| is_by_key);
+            let is_stuck = now_ms.saturating_sub(latest.started_ms) >= PREDECESSOR_STUCK_MS;
+            let predecessor = latest.predecessor.as_deref().filter(|_| is_by_key || is_stuck);
             predecessor.into_iter().chain([latest]).map(move |known| (id, known))
         });
         for (id, known) in candidates {
@@ -218,17 +224,19 @@ impl Groups {
             let writer = known.marker().map_or(known.producer, |marker| marker.producer);
             let key = TransactionKey { shard, producer_id: writer.id, number: known.number };
             let participants = match filter {
-                TransactionFilter::All => &known.participants,
-                TransactionFilter::Unfinished if known.state.is_unfinished() => &known.participants,
-                TransactionFilter::Id(wanted) if wanted == id => &known.participants,
-                TransactionFilter::Keys(keys) if known.state.is_unfinished() && keys.contains(&key) => &none,
+                TransactionFilter::All => reported_participants(known),
+                TransactionFilter::Unfinished if known.state.is_unfinished() => reported_participants(known),
+                TransactionFilter::Id(wanted) if wanted == id => reported_participants(known),
+                TransactionFilter::Keys(keys) if known.state.is_unfinished() && keys.contains(&key) => {
+                    Participants::default()
+                }
                 _ => continue,
             };
             if bytes > LIST_BYTES_MAX {
                 return ShardTransactions { rows, is_cut: true };
             }
 
-            let report = self.report_of_id(image, id, known, participants);
+            let report = self.report_of_id(image, id, known, &participants);
             bytes += stored(&Named(&report));
             rows.push((key, report));
         }
@@ -273,6 +281,16 @@ impl Groups {
         report.groups.retain(|group| access.may(caller, Operation::Describe, &Resource::group(group)));
         report
     }
+}
+
+/// A decided transaction also waits for the markers of its inherited participants.
+fn reported_participants(known: &Transaction) -> Participants {
+    let mut participants = known.participants.clone();
+    if known.marker().is_some() {
+        participants.partitions.extend(known.inherited.partitions.iter().copied());
+        participants.groups.extend(known.inherited.groups.iter().cloned());
+    }
+    participants
 }
 
 fn shard_group(image: &Image, shard: i32) -> Option<GroupId> {

@@ -2,7 +2,7 @@
 use model::coordinator::transaction::{EndTransaction, Participants, TransactionChange};
 
 use super::*;
-use crate::rpc::transactions::{Consent, TransactionQuestion};
+use crate::rpc::transactions::{Consent, TransactionFilter, TransactionQuestion};
 
 fn participants(index: i32) -> Participants {
     let partition = TopicPartition { topic: TOPIC, partition: PartitionIndex(index) };
@@ -85,5 +85,31 @@ async fn a_late_consent_is_ignored() {
     assert_eq!(client.send(ID, 0, 1).await, Ok(2));
     let unknown_producer = client.send(ID, 2, 0).await;
     assert_eq!(unknown_producer, Err(TransactionCode::InvalidTxnState.into()));
+    node.stop().await;
+}
+
+async fn unfinished(client: &Client) -> Vec<String> {
+    let mut lines = Vec::new();
+    for row in client.rooms.groups.transactions(TransactionFilter::Unfinished).await.rows {
+        let partitions = Vec::from_iter(row.partitions.iter().map(|one| one.partition));
+        lines.push(format!("{} {partitions:?}", row.state));
+    }
+    lines
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_sees_a_stuck_predecessor_and_all_partitions_that_need_a_marker() {
+    let node = serving_with(SimDisk::new(1), Arc::new(PausedClock(Instant::now()))).await;
+    let client = overlapping(&node).await;
+    assert_eq!(unfinished(&client).await, ["Ongoing [1]"]);
+
+    sleep(5 * SECOND).await;
+    assert_eq!(unfinished(&client).await, ["PrepareCommit [0]", "Ongoing [1]"]);
+    assert_eq!(client.state().await, "PrepareCommit");
+    let to_abort = client.rooms.groups.abort_transaction(&Caller::owner(), ID, true).await.unwrap();
+    assert_eq!(to_abort.state, "Ongoing");
+
+    decide(&client, Outcome::Abort).await;
+    assert_eq!(unfinished(&client).await, ["PrepareCommit [0]", "PrepareAbort [0, 1]"]);
     node.stop().await;
 }

@@ -2,7 +2,9 @@
 //! to its writes (ADR 062). Below storage level 6, no transaction has a predecessor, and nothing is announced.
 //! Invariant: an `Add` succeeds only when all markers of the predecessor are applied. A batch of the older protocol
 //! does not name its transaction, so it would join the predecessor in a partition that lacks the marker.
-use model::coordinator::transaction::{Changed, Marker, TransactionChange, TransactionCode, TransactionState};
+use model::coordinator::transaction::{
+    Changed, Marker, Participants, Transaction, TransactionChange, TransactionCode, TransactionState,
+};
 use model::level::Level;
 use model::planted::{self, Bug};
 use model::transaction::Outcome;
@@ -23,11 +25,15 @@ pub(super) fn change(coordinator: &Coordinator, request: &TransactionRequest) ->
     coordinator.context.image.borrow().require(Level::V6).ok()?;
 
     coordinator.read_transaction(&request.id, |known| {
-        if known.can_overlap(participants) && !known.marker().is_some_and(may_leave_batches) {
+        if may_overlap(known, participants) {
             return Some(TransactionChange::AddOverlapping { producer: *producer, participants: participants.clone() });
         }
         (known.state == TransactionState::Ongoing).then(|| request.change.clone())
     })?
+}
+
+fn may_overlap(known: &Transaction, added: &Participants) -> bool {
+    known.can_overlap(added) && !known.marker().is_some_and(may_leave_batches)
 }
 
 /// After an abort that keeps the epoch, an abandoned batch may still wait for its verification. The successor's consent
@@ -82,5 +88,34 @@ pub(super) fn announce(coordinator: &Coordinator, admitted: &mut Admitted) {
         let consent = Consent { id: id.clone(), producer: *producer, number, participants: participants.clone() };
         send_consent(coordinator, &consent, &receivers);
         admitted.is_announced = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::transaction::{End, ProducerEpoch};
+
+    use super::*;
+
+    #[test]
+    fn an_abort_of_the_older_protocol_is_not_overlapped() {
+        let producer = ProducerEpoch { id: 7, epoch: 0 };
+        let added = Participants { groups: ["readers".to_owned()].into(), ..Participants::default() };
+        let decided = |outcome, next_epoch| Transaction {
+            producer: ProducerEpoch { epoch: next_epoch, ..producer },
+            previous: None,
+            timeout_ms: 1_000,
+            state: TransactionState::Prepare(Marker { producer, end: End { number: 1, outcome, next_epoch } }),
+            number: 1,
+            participants: added.clone(),
+            started_ms: 0,
+            updated_ms: 0,
+            is_restored: false,
+            predecessor: None,
+            inherited: Participants::default(),
+        };
+        assert!(!may_overlap(&decided(Outcome::Abort, 0), &added));
+        assert!(may_overlap(&decided(Outcome::Abort, 1), &added), "the newer protocol raises the epoch");
+        assert!(may_overlap(&decided(Outcome::Commit, 0), &added));
     }
 }
