@@ -3,6 +3,7 @@
 //! Must never wait for a disk or a peer in a method that is not async.
 
 mod members;
+pub(crate) mod ordered;
 pub(crate) mod reads;
 
 use std::sync::Arc;

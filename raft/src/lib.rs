@@ -62,6 +62,7 @@ pub use deadlines::DeadlineTimes;
 pub use digests::StateDigest;
 pub use error::{Error, ProposeError};
 pub use fairness::Fairness;
+pub use group::ordered::propose_in_order;
 pub use group::reads::{Witness, confirm_read};
 pub use group::{Group, Proposed, send_commit_notices};
 pub use groups::RaftGroups;

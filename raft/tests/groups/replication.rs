@@ -532,3 +532,20 @@ async fn a_restarted_follower_gets_a_fixed_goal_that_covers_its_backlog() {
     cluster.converge().await;
     assert_eq!(follower.mark().catch_up_goal, Some(missed));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_proposal_is_accepted_without_a_round_trip_but_not_after_the_lease() {
+    let cluster = Cluster::new(3, 3, Kind::Partition).await;
+    let node = cluster.leader().await;
+    let leader = cluster.group(node);
+    write(&leader, "before").await.unwrap();
+    cluster.isolate(node);
+
+    let (sender, accepted) = tokio::sync::oneshot::channel();
+    let pending = raft::propose_in_order(&leader, vec![payload("accepted")], move || sender.send(()).unwrap());
+    assert!(tokio::time::timeout(Duration::from_secs(1), pending).await.is_err(), "there is no quorum");
+    accepted.await.unwrap();
+
+    let refused = raft::propose_in_order(&leader, vec![payload("refused")], || panic!("the lease has expired")).await;
+    assert!(matches!(refused[..], [Err(ProposeError::NotLeader { .. })]), "{refused:?}");
+}

@@ -2,6 +2,7 @@
 //! Owns the replica's entry in the router. Bounded by the node's append budget, which is taken before proposing.
 //! Appends stay in the inbox while the disk's queue is full.
 //! Invariant: jobs are proposed in the order of the inbox; every job is answered, whatever happens.
+//! No proposal is made until Raft has accepted the previous one, or its jobs have been refused.
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::log::linger::{Linger, LingerLimits};
 use crate::log::retention;
 use crate::router::partition::Placement;
 use crate::router::shard::ShardHandle;
-use crate::router::{Inbox, LocalPartition, Refused, Router};
+use crate::router::{AppendJob, Inbox, LocalPartition, Refused, Router};
 use crate::tasks::Panicked;
 
 /// Bytes and batches of one turn: several entries in one proposal.
@@ -70,8 +71,12 @@ pub struct Assignment {
 pub enum Message {
     /// Appends wait in the inbox.
     Work,
+    /// The latest proposal is in the leader's log.
+    Accepted,
     /// A proposal is decided.
     Decided {
+        /// The value of `State::proposals` after the proposal was made.
+        number: u64,
         /// The size of the proposal.
         bytes: usize,
         /// Time from proposal to decision.
@@ -108,6 +113,10 @@ pub struct State {
     timer_at: Option<Instant>,
     /// The Raft group is being woken; appends wait.
     waking: bool,
+    /// How many proposals this actor has made.
+    proposals: u64,
+    /// Raft may still refuse the latest proposal; appends wait.
+    awaits_acceptance: bool,
     /// Since when appends have found no quorum, in this term.
     without_quorum: Option<Instant>,
     term: u64,
@@ -157,6 +166,8 @@ impl Actor for Partition {
             compressor: Compressor::default(),
             timer_at: None,
             waking: false,
+            proposals: 0,
+            awaits_acceptance: false,
             without_quorum: None,
             term: 0,
             led_term: 0,
@@ -172,7 +183,15 @@ impl Actor for Partition {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Work => self.propose(&myself, state).await,
-            Message::Decided { bytes, took, waiting } => {
+            Message::Accepted => {
+                state.awaits_acceptance = false;
+                self.propose(&myself, state).await;
+            }
+            Message::Decided { number, bytes, took, waiting } => {
+                if number == state.proposals && std::mem::take(&mut state.awaits_acceptance) {
+                    // The queued appends would overtake the refused ones.
+                    self.redirect(state);
+                }
                 state.linger.decided(bytes, took, waiting, Instant::now());
                 self.propose(&myself, state).await;
             }
@@ -296,6 +315,12 @@ impl Partition {
         }
     }
 
+    /// Refuses every append in the inbox, so that its sender looks for the leader and retries.
+    fn redirect(&self, state: &State) {
+        let role = state.local.role();
+        self.refuse(&Refused::NotLeader(role.leader.filter(|_| !role.is_leader)));
+    }
+
     /// Wakes a sleeping group if appends are queued. They stay queued until the leader has a lease.
     fn wake(&self, myself: &ActorRef<Message>, state: &mut State) {
         if self.inbox.is_empty() || std::mem::replace(&mut state.waking, true) {
@@ -336,8 +361,7 @@ impl Partition {
             let pause = since.elapsed().clamp(Duration::from_millis(1), CHECK_INTERVAL);
             self.try_again_at(Instant::now() + pause, myself, state);
         } else {
-            let role = state.local.role();
-            self.refuse(&Refused::NotLeader(role.leader.filter(|_| !role.is_leader)));
+            self.redirect(state);
         }
     }
 
@@ -375,12 +399,15 @@ impl Partition {
     /// publish only after a change of the term.
     fn propose_until_replaced(
         &self,
+        myself: ActorRef<Message>,
         local: &LocalPartition,
         term: u64,
         payloads: Vec<Payload>,
     ) -> impl Future<Output = Vec<Result<Proposed, ProposeError>>> + use<> {
         let count = payloads.len();
-        let decided = local.raft().propose(payloads);
+        let decided = raft::propose_in_order(local.raft(), payloads, move || {
+            let _stopping = myself.cast(Message::Accepted);
+        });
         let replaced = until_replaced(Arc::downgrade(&self.context), local.group(), term);
         async move {
             tokio::select! {
@@ -405,6 +432,9 @@ impl Partition {
             }
             state.without_quorum = None;
 
+            if state.awaits_acceptance {
+                return;
+            }
             if !self.inbox.has(state.linger.wanted(Instant::now())) {
                 if let Some(until) = state.linger.until() {
                     self.try_again_at(until, myself, state);
@@ -429,41 +459,55 @@ impl Partition {
                 continue;
             }
             let jobs = refuse_overtaking(jobs);
-            if jobs.is_empty() {
-                continue;
+            if !jobs.is_empty() {
+                self.submit(myself, state, jobs, role.term, permit);
             }
-
-            let now = self.context.clock.now();
-            let entries = pack(jobs, state.local.raft().partition(|log| time_for(log, now)).unwrap_or(now));
-            let (mut payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
-            self.compress(&mut payloads, state);
-            let decided = self.propose_until_replaced(&state.local, role.term, payloads);
-            state.linger.proposed(bytes);
-            state.linger.pipeline(self.round_trip(&state.local), Instant::now());
-
-            let actor = myself.clone();
-            let metrics = self.context.metrics.clone();
-            let proposed_at = Instant::now();
-            let inbox = self.inbox.clone();
-            tokio::spawn(self.task(myself, "append replies", async move {
-                tokio::pin!(decided);
-                let in_time = timeout(BUDGET_HELD_MAX, &mut decided).await;
-                drop(permit);
-                let outcomes = match in_time {
-                    Ok(outcomes) => outcomes,
-                    Err(_elapsed) => decided.await,
-                };
-
-                let took = proposed_at.elapsed();
-                let waiting = inbox.bytes();
-                metrics.storage.commit_seconds.observe(took.as_secs_f64());
-                for (jobs, outcome) in entries.into_iter().zip(outcomes) {
-                    metrics.storage.batches_per_entry.observe(jobs.batches() as f64);
-                    answer(jobs, outcome);
-                }
-                let _stopping = actor.cast(Message::Decided { bytes, took, waiting });
-            }));
         }
+    }
+
+    /// Proposes `jobs`, and starts the task that answers them. `permit` is their share of the append budget.
+    fn submit(
+        &self,
+        myself: &ActorRef<Message>,
+        state: &mut State,
+        jobs: Vec<AppendJob>,
+        term: u64,
+        permit: impl Send + 'static,
+    ) {
+        let bytes: usize = jobs.iter().map(|job| job.bytes).sum();
+        let now = self.context.clock.now();
+        let entries = pack(jobs, state.local.raft().partition(|log| time_for(log, now)).unwrap_or(now));
+        let (mut payloads, entries): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+        self.compress(&mut payloads, state);
+        let decided = self.propose_until_replaced(myself.clone(), &state.local, term, payloads);
+        state.proposals += 1;
+        state.awaits_acceptance = true;
+        state.linger.proposed(bytes);
+        state.linger.pipeline(self.round_trip(&state.local), Instant::now());
+
+        let actor = myself.clone();
+        let number = state.proposals;
+        let metrics = self.context.metrics.clone();
+        let proposed_at = Instant::now();
+        let inbox = self.inbox.clone();
+        tokio::spawn(self.task(myself, "append replies", async move {
+            tokio::pin!(decided);
+            let in_time = timeout(BUDGET_HELD_MAX, &mut decided).await;
+            drop(permit);
+            let outcomes = match in_time {
+                Ok(outcomes) => outcomes,
+                Err(_elapsed) => decided.await,
+            };
+
+            let took = proposed_at.elapsed();
+            let waiting = inbox.bytes();
+            metrics.storage.commit_seconds.observe(took.as_secs_f64());
+            for (jobs, outcome) in entries.into_iter().zip(outcomes) {
+                metrics.storage.batches_per_entry.observe(jobs.batches() as f64);
+                answer(jobs, outcome);
+            }
+            let _stopping = actor.cast(Message::Decided { number, bytes, took, waiting });
+        }));
     }
 }
 

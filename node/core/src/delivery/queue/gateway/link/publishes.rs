@@ -106,9 +106,6 @@ impl Link {
         let now = Instant::now();
         let mut state = self.state.lock();
         in_flight.linger.decided(bytes_of(&messages), now - sent_at, state.publish_bytes(), now);
-        if matches!(&answer, Ok((Response::Appended(outcomes), _)) if outcomes.iter().any(Result::is_ok)) {
-            in_flight.window.fail_overtaken(term);
-        }
 
         // A dead leader is detected by this time, so a leader that still leads then is alive.
         let until = now + self.context.config().raft.node_dead_after * 2;

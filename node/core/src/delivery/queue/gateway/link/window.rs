@@ -9,12 +9,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use model::NodeId;
-use model::planted::{self, Bug};
 use tokio::time::Instant;
 
 use crate::delivery::queue::gateway::state::{BATCH_BYTES, BATCH_MESSAGES, QueuedPublish, bytes_of};
 use crate::delivery::queue::gateway::{WINDOW_BYTES, WINDOW_MESSAGES};
-use crate::delivery::types::PublishError;
 use crate::rpc::queues::PublishSequence;
 
 /// No request follows one that has been in flight for this long. The leader is probably gone, and the outcome of every
@@ -76,20 +74,6 @@ impl PublishWindow {
         self.messages -= request.messages.len();
         self.bytes -= bytes_of(&request.messages);
         Some(request)
-    }
-
-    /// Fails the refused messages, because the leader has stored a later message. This can happen only if Raft refuses
-    /// a proposal, and accepts the next before the partition's actor notices. A message without a confirm is still
-    /// resent, and a message whose response was lost precedes the stored message in the log.
-    pub(super) fn fail_overtaken(&mut self, term: u64) {
-        if planted::is(Bug::PublishOvertakes) {
-            return;
-        }
-        let was_refused = |one: &QueuedPublish| one.doubt.as_ref().is_none_or(|doubt| doubt.term < term);
-        for one in self.failed.extract_if(.., |one| !one.message.unconfirmed && was_refused(one)) {
-            let why = "the queue's leader did not accept the message, and has already stored a later one";
-            let _gone = one.responder.send(Err(PublishError::Unavailable(why.to_owned())));
-        }
     }
 
     /// Collects the messages that a completed request must resend. Returns all collected messages once no request is in
@@ -188,18 +172,6 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_overtaken_message_is_not_resent() {
-        let mut window = three_requests();
-        window.requests[0].messages[0].doubt =
-            Some(Doubt { term: TERM - 1, until: Instant::now(), why: String::new() });
-        refuse(&mut window);
-        assert!(!window.is_open(LEADER, TERM, Instant::now()));
-        window.pop();
-        window.fail_overtaken(TERM);
-        assert_eq!(refuse(&mut window), [3]);
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_lost_response_also_holds_back_earlier_messages() {
         let mut window = three_requests();
         let doubt = Some(Doubt { term: TERM, until: Instant::now(), why: "reset".to_owned() });
@@ -207,5 +179,6 @@ mod tests {
         refuse(&mut window);
         refuse(&mut window);
         assert_eq!(window.failed[0].doubt, doubt);
+        assert!(!window.is_open(LEADER, TERM, Instant::now()));
     }
 }
