@@ -104,12 +104,7 @@ pub(crate) struct Published {
     /// Describes the entry that stopped the replica, if this build does not understand one.
     unknown: OnceLock<String>,
     bytes_since_snapshot: AtomicU64,
-    /// The purge index last given to openraft, and its value at the previous `ask_purge`.
-    purge_requested: AtomicU64,
-    purge_requested_before: AtomicU64,
-    /// Followers below this index get a checkpoint instead of entries: they held up a purge for a whole round of
-    /// `ask_purge`.
-    overdue: AtomicU64,
+    purge: PurgeProgress,
     /// Bytes of the state, while it is too large for a snapshot; else 0.
     outgrown: AtomicU64,
     /// Notified when a controller or coordinator has applied enough bytes for a snapshot, or a partition's log can be
@@ -121,6 +116,16 @@ pub(crate) struct Published {
     pub(crate) commit_notices: CommitNotices,
     /// Closes when the state machine and all its snapshot builders are dropped.
     ended: watch::Receiver<()>,
+}
+
+#[derive(Default)]
+struct PurgeProgress {
+    /// The purge index last given to openraft, and its value at the previous `ask_purge`.
+    requested: AtomicU64,
+    requested_before: AtomicU64,
+    /// Followers below this index get a checkpoint instead of entries: they held up a purge for a whole round of
+    /// `ask_purge`.
+    overdue: AtomicU64,
 }
 
 /// This replica's log digest, and a digest from the leader that waits until its entry is applied here.
@@ -156,9 +161,7 @@ impl Published {
             catch_up_goal: Mutex::default(),
             unknown: OnceLock::new(),
             bytes_since_snapshot: AtomicU64::new(0),
-            purge_requested: AtomicU64::new(0),
-            purge_requested_before: AtomicU64::new(0),
-            overdue: AtomicU64::new(0),
+            purge: PurgeProgress::default(),
             outgrown: AtomicU64::new(0),
             snapshot_due: Notify::new(),
             deadline_news: Notify::new(),
@@ -226,15 +229,15 @@ impl Published {
 
     /// Records that openraft was asked to purge up to `target`.
     pub(crate) fn purges_to(&self, target: u64) {
-        self.purge_requested.store(target, Ordering::Relaxed);
+        self.purge.requested.store(target, Ordering::Relaxed);
     }
 
     /// Retries an outstanding purge. A purge that was already requested at the previous call becomes overdue: a slow
     /// follower is holding it up.
     pub(crate) fn ask_purge(&self, purged: Option<u64>) {
-        let before = self.purge_requested_before.swap(self.purge_requested.load(Ordering::Relaxed), Ordering::Relaxed);
+        let before = self.purge.requested_before.swap(self.purge.requested.load(Ordering::Relaxed), Ordering::Relaxed);
         if purged < Some(before) {
-            self.overdue.store(before, Ordering::Relaxed);
+            self.purge.overdue.store(before, Ordering::Relaxed);
         }
         if self.purge_target(purged).is_some() {
             self.snapshot_due.notify_one();
@@ -243,7 +246,7 @@ impl Published {
 
     /// Whether a follower at `matched` holds up an overdue purge, and gets a checkpoint instead of entries.
     pub(crate) fn is_overdue(&self, matched: Option<&LogId>) -> bool {
-        matched.map_or(0, |id| id.index) < self.overdue.load(Ordering::Relaxed)
+        matched.map_or(0, |id| id.index) < self.purge.overdue.load(Ordering::Relaxed)
     }
 
     /// The controller's image; `None` in a group of another kind.
