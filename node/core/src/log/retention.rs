@@ -90,7 +90,7 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>, def
     expire_producers(context, image, raft).await;
 }
 
-/// Applies a `producer.id.expiration.ms` of less than a day. After a day, the partition forgets a producer by itself.
+/// Applies a `producer.id.expiration.ms` of less than a day. The state machine always expires a producer after a day.
 async fn expire_producers(context: &Context, image: &Image, raft: &raft::Group) {
     let configured_ms = image.broker_value(PRODUCER_ID_EXPIRATION, Some(context.node)).parse().unwrap_or(i64::MAX);
     if configured_ms >= limits::PRODUCER_EXPIRATION_MS || image.require(Level::V6).is_err() {
