@@ -119,7 +119,7 @@ enum Command {
     Operation(Noun<operation::Verb>),
     /// Raft groups of one node: ls, quorum, transfer
     Raft(Noun<raft::Verb>),
-    /// Users: ls, add, passwd, disconnect, role, grant, revoke, adopt, rm
+    /// Users: ls, add, set, check-token, passwd, disconnect, role, grant, revoke, adopt, rm
     User(Noun<user::Verb>),
     /// Authorization and ACLs: ls, allow, deny, rm, check, missing, mode
     Acl(Noun<acl::Verb>),

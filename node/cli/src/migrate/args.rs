@@ -19,7 +19,7 @@ pub struct Options {
     /// Flotilla's addresses for the protocol of the source, comma-separated [default: the advertised addresses]
     #[arg(long, value_name = "ADDRESSES", global = true)]
     pub(super) target: Option<String>,
-    /// Virtual host in Flotilla for the streams of Redis and NATS
+    /// Virtual host in Flotilla for the streams of NATS
     #[arg(long, default_value = "/", global = true)]
     pub(super) vhost: String,
     /// Maximum bytes to read from the source per second, such as 20MiB
@@ -67,7 +67,7 @@ pub enum Verb {
     /// End the migration and give up the way back. Does not need the source
     #[command(after_help = "Examples:\n  flotilla migrate finish")]
     Finish {
-        /// Also make mirrors writable as they are, because the source is lost
+        /// Also make mirrors writable as they are, and abandon the records that only the source has
         #[arg(long)]
         force: bool,
     },

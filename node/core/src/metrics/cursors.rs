@@ -72,7 +72,7 @@ impl Collector for Cursors {
         count("cursor_messages_pending", "Messages delivered and not yet acknowledged", Gauge, |row| row.pending)?;
         count("cursor_consumers", "Consumers of the cursor, including disconnected ones", Gauge, |row| row.consumers)?;
         count("cursor_lost", "Messages deleted by retention or a trim before processing", Counter, |row| row.lost)?;
-        count("cursor_dead", "Messages that reached the cursor's delivery limit", Counter, |row| row.dead)?;
+        count("cursor_dead", "Messages that were rejected or reached the delivery limit", Counter, |row| row.dead)?;
         let help = "Dead letters waiting to be written to the dead-letter topic";
         count("cursor_dead_letters_waiting", help, Gauge, |row| row.dead_waiting)?;
 
