@@ -22,7 +22,6 @@
 //! earliest for expiry, so that nothing expires early.
 mod bulk;
 pub mod clock;
-mod coalesce;
 pub mod connector;
 pub mod directory;
 pub mod frame;

@@ -7,7 +7,6 @@
 //! This module never spawns or aborts a task. The task's owner does, and an aborted task does not count as a failure.
 #[cfg(test)]
 pub(crate) mod drill;
-mod repoll;
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,8 +14,6 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use tokio::sync::SetOnce;
-
-pub use repoll::repolled;
 
 /// Boxed, so that tokio's machinery for tasks is compiled once for all of them.
 pub type Task<T = ()> = BoxFuture<'static, T>;

@@ -12,7 +12,6 @@ use node_core::access::{AccessError, Read};
 use node_core::cluster::RegisteredConnection;
 use node_core::listening::{WriteError, linger};
 use node_core::seams::{Stop, Stream};
-use node_core::tasks::repolled;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use wire::nats::error_line;
@@ -41,7 +40,7 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
         () = stop.stopped() => return,
     };
     let ended = match logged_in {
-        Ok(logged_in) => repolled(Box::pin(converse(logged_in, &registered, shared.clone(), &stop))).await,
+        Ok(logged_in) => Box::pin(converse(logged_in, &registered, shared.clone(), &stop)).await,
         Err(why) => Err(why),
     };
 

@@ -21,7 +21,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::bulk::{MAIN_WINDOW_BYTES, SMALL_REQUEST_BYTES_MAX, placeholder};
-use super::coalesce::wait_for_more_frames;
 use super::connector::Connector;
 use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest};
 use super::hello::{Hello, Lane};
@@ -426,12 +425,6 @@ async fn write_frames(
                 None
             }
         };
-        // The frames of the bulk connection have already waited on the main connection.
-        if !matches!(role, Role::Bulk) {
-            let in_flight = state.waiting.lock().len();
-            wait_for_more_frames(state.lane, in_flight).await;
-        }
-
         while let Some(frame) = next {
             // Skip canceled requests, which would only delay later ones.
             let is_canceled = frame.id != NOTICE && !state.waiting.lock().contains_key(&frame.id);

@@ -28,7 +28,6 @@ use crate::rpc::questions::{Answered, Question};
 use crate::rpc::subjects;
 use crate::seams::files::Files;
 use crate::seams::{Listener, Stop, Stream};
-use crate::tasks::repolled;
 
 /// Limits concurrent bootstrap connections. A refused node retries.
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;
@@ -176,7 +175,7 @@ async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals:
                 receiver
             });
             tokio::select! {
-                ended = repolled(Box::pin(converse(server, hello, stream, bulk))) => ended,
+                ended = converse(server, hello, stream, bulk) => ended,
                 _ = replaced => Err(io::Error::other("the node opened a new connection that replaces this one")),
             }
         }

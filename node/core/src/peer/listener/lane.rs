@@ -5,14 +5,13 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{BulkConnection, Job, Server};
 use crate::peer::bulk::{HELD_BYTES_MAX, Placeholders, SMALL_RESPONSE_BYTES_MAX};
-use crate::peer::coalesce::wait_for_more_frames;
 use crate::peer::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Service, Slices, read_length, read_rest};
 use crate::peer::hello::{Hello, Lane};
 use crate::peer::keepalive::{self, Activity};
@@ -82,13 +81,7 @@ pub(super) async fn converse(
         let mut running = FuturesUnordered::<Job>::new();
         loop {
             tokio::select! {
-                Some(frame) = running.next() => {
-                    wait_for_more_frames(lane.hello.lane, running.len()).await;
-                    lane.respond(frame);
-                    while let Some(frame) = running.next().now_or_never().flatten() {
-                        lane.respond(frame);
-                    }
-                }
+                Some(frame) = running.next() => lane.respond(frame),
                 job = begun.recv() => match job {
                     Some(job) => running.push(job),
                     None => return,
