@@ -94,7 +94,9 @@ class Transactions(Kafka):
     batch = 40
 
     def write(self) -> Session:
-        producer = self.cluster.producer({"transactional.id": new_id(), "transaction.timeout.ms": 30_000})
+        # Without the idle timeout, librdkafka can hang after a failover. See "Known client bugs" in the manual.
+        config = {"transactional.id": new_id(), "transaction.timeout.ms": 30_000, "connections.max.idle.ms": 5_000}
+        producer = self.cluster.producer(config)
         producer.init_transactions(REQUEST_TIMEOUT_S)
         with self.cluster.consumer(new_id()) as consumer:
             group = consumer.consumer_group_metadata()
