@@ -49,6 +49,7 @@ pub(super) mod handle;
 pub(super) mod leader;
 pub(super) mod now;
 pub(super) mod pipelines;
+pub(super) mod publish_trailer;
 pub(crate) mod quota;
 pub(super) mod responses;
 pub(super) mod sync_state;

@@ -185,6 +185,12 @@ async fn no_endless_task_ends_before_the_doors_close() {
     node.stop().await;
 }
 
+fn marked_record(node: &Node) -> Bytes {
+    let mut batch = marked(BatchBuilder::new(Compression::None));
+    batch.push(node.rooms().clock().wall_ms(), None, Some(b"job"));
+    batch.build().unwrap()
+}
+
 /// Sends one record as a gateway does, until the leader takes the request.
 async fn send_record(node: &Node, group: GroupId, batch: &Bytes, floor: Option<i64>) -> Appended {
     let request = Request::Append(vec![(PublishOptions::default(), Some(WantedId::Next))]);
@@ -211,12 +217,7 @@ async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     node.rooms().queues.create_stream(&Caller::owner(), "events").await.unwrap();
     let stream = node.rooms().queues.stream("events").unwrap().unwrap();
     let group = stream.group();
-    let record = || {
-        let mut batch = marked(BatchBuilder::new(Compression::None));
-        batch.push(node.rooms().clock().wall_ms(), None, Some(b"job"));
-        batch.build().unwrap()
-    };
-    let [trimmed, kept, unstored] = [record(), record(), record()];
+    let [trimmed, kept, unstored] = std::array::from_fn(|_| marked_record(&node));
 
     send_record(&node, group, &trimmed, None).await.unwrap();
     let first_copy = send_record(&node, group, &kept, None).await.unwrap();
@@ -230,5 +231,30 @@ async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     assert_eq!(send_record(&node, group, &kept, Some(0)).await, Ok(first_copy));
     let stored = send_record(&node, group, &unstored, Some(1)).await.unwrap();
     assert_eq!(stored.map(|position| position.offset), Some(2));
+    node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_refuses_a_publish_that_was_sent_to_another_term() {
+    let node = start().await;
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
+    node.rooms().queues.create_stream(&Caller::owner(), "events").await.unwrap();
+    let group = node.rooms().queues.stream("events").unwrap().unwrap().group();
+    send_record(&node, group, &marked_record(&node), None).await.unwrap();
+
+    let send_to = async |term: u64| {
+        let request = Request::Append(vec![(PublishOptions::default(), Some(WantedId::Next))]);
+        let floors = storage::codec::encode(&Report(vec![None::<i64>]));
+        let parts = vec![marked_record(&node), floors, Bytes::copy_from_slice(&term.to_be_bytes())];
+        match node.rooms().queues.delivery().send_request(NodeId(1), group, request, parts).await.unwrap().0 {
+            Response::Appended(mut outcomes) => outcomes.remove(0).map(|position| position.unwrap().offset),
+            other => panic!("unexpected response: {other:?}"),
+        }
+    };
+
+    // The first leader of a partition has term 1.
+    assert_eq!(send_to(0).await, Err(Unpublished::NotHere));
+    assert_eq!(send_to(2).await, Err(Unpublished::NotHere));
+    assert_eq!(send_to(1).await, Ok(1));
     node.stop().await;
 }

@@ -1,8 +1,7 @@
 //! Consumer state that a gateway remembers for the queue's next leader, in addition to `rpc::queues::ConsumerState`.
 //!
 //! The state travels as the only frame part of `Request::SyncConsumers` and of its response. This keeps older releases
-//! compatible: they ignore the part and send none. `Request::Append` uses the same encoding, in a part after its
-//! batches, for the lowest offsets at which resent records may already be stored.
+//! compatible: they ignore the part and send none. `publish_trailer` uses the same encoding.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

@@ -28,8 +28,8 @@ use super::recent_appends::{RecentAppends, outlasts_resend};
 use super::stats::Length;
 use super::{Command, ServedLog, recent_appends};
 use crate::base::Error;
+use crate::delivery::queue::publish_trailer::PublishTrailer;
 use crate::delivery::queue::responses::MAYBE_APPENDED;
-use crate::delivery::queue::sync_state;
 use crate::message::body_sizes;
 use crate::router::{AppendChain, Committed, Refused};
 use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
@@ -50,6 +50,8 @@ struct Arrival {
     id: Option<WantedId>,
     /// The lowest offset at which the first copy may be stored, if this is a resent message.
     floor: Option<i64>,
+    /// The only term in which the message may be appended.
+    term: Option<u64>,
     chain: Option<AppendChain>,
 }
 
@@ -199,19 +201,18 @@ impl ServedLog {
 
     /// Appends messages to a queue that this node leads, and yields one outcome per message after the commit.
     ///
-    /// `parts` has one batch per message. A further part may have one entry per message: for a resent message, the
-    /// lowest offset that its first copy may have.
+    /// `parts` has one batch per message, followed by a [`PublishTrailer`].
     pub(crate) fn publish(
         self: Arc<Self>,
         options: impl ExactSizeIterator<Item = (PublishOptions, Option<WantedId>)>,
         parts: Vec<Bytes>,
         chain: Option<&AppendChain>,
     ) -> Appending {
-        let floors: Option<Vec<Option<i64>>> = parts.get(options.len()..).and_then(sync_state::from_parts);
-        let mut floors = floors.unwrap_or_default().into_iter();
+        let trailer = PublishTrailer::from_parts(parts.get(options.len()..).unwrap_or_default());
+        let mut floors = trailer.floors.into_iter();
         let arrivals = options.zip(parts).map(|((options, id), batch)| {
             let floor = floors.next().flatten();
-            Arrival { options, batch, letter: None, id, floor, chain: chain.cloned() }
+            Arrival { options, batch, letter: None, id, floor, term: trailer.term, chain: chain.cloned() }
         });
         self.append_all(arrivals.collect())
     }
@@ -225,7 +226,7 @@ impl ServedLog {
         let arrivals = letters.iter().zip(batches).map(|(letter, batch)| {
             let DeadLetter { source, number, lowest, options } = *letter;
             let letter = Some(DeadLetterMeta { source, number, lowest });
-            Arrival { options, batch, letter, id: None, floor: None, chain: None }
+            Arrival { options, batch, letter, id: None, floor: None, term: None, chain: None }
         });
         self.append_all(arrivals.collect()).outcomes
     }
@@ -277,6 +278,10 @@ impl ServedLog {
         let is_crowded = self.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
         let mut outcomes = Vec::with_capacity(arrivals.len());
         let mut failed: Option<Unpublished> = None;
+        let term = self.local.role().term;
+        if arrivals.iter().any(|arrival| arrival.term.is_some_and(|wanted| wanted != term)) {
+            failed = Some(Unpublished::NotHere);
+        }
         // If a clock is wrong, the first copy of a resent record may be in the part of the tail that the takeover
         // skipped as too old. In a busy log it may be before the tail. Read further, and make the gateway retry.
         let needs_read = |arrival: &Arrival| {

@@ -10,8 +10,8 @@ use super::window::SentRequest;
 use super::{LOG_TARGET, Link};
 use crate::delivery::queue::gateway::state::{Doubt, QueuedPublish, State, bytes_of};
 use crate::delivery::queue::gateway::{LEADER_TIMEOUT, publish_timeout};
+use crate::delivery::queue::publish_trailer::PublishTrailer;
 use crate::delivery::queue::responses::MAYBE_APPENDED;
-use crate::delivery::queue::sync_state;
 use crate::delivery::types::PublishError;
 use crate::peer::link::Failure;
 use crate::rpc::queues::{Request, Response, Unpublished};
@@ -86,9 +86,8 @@ impl Link {
         let mut parts: Vec<Bytes> = messages.iter().map(|one| one.message.batch.clone()).collect();
         // Older releases expect a floor only for a message with an id.
         let floors = messages.iter().map(|one| one.floor.filter(|_| is_pipelined || one.id.is_some()));
-        if floors.clone().any(|floor| floor.is_some()) {
-            parts.extend(sync_state::to_parts(Vec::from_iter(floors)));
-        }
+        let floors = if floors.clone().any(|floor| floor.is_some()) { floors.collect() } else { Vec::new() };
+        parts.extend(PublishTrailer { floors, term: Some(term) }.into_parts());
 
         let answer = self.send(leader, request, parts);
         in_flight.window.push(SentRequest { messages, leader, term, sequence, floor: in_flight.floor, sent_at });

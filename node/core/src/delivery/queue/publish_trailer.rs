@@ -1,0 +1,25 @@
+//! The two frame parts that follow the batches of a publish request. They keep a resent message from being stored
+//! twice. Older releases send and read at most the first part.
+use bytes::Bytes;
+
+use super::sync_state;
+
+pub(crate) struct PublishTrailer {
+    /// For each resent message, the lowest offset that its first copy may have. Empty if no message is resent.
+    pub(crate) floors: Vec<Option<i64>>,
+    /// The leader's term, as far as the gateway knows. A leader of another term must append nothing: the gateway may
+    /// resend to any later term, and a leader recognizes only the messages of earlier terms.
+    pub(crate) term: Option<u64>,
+}
+
+impl PublishTrailer {
+    pub(crate) fn into_parts(self) -> impl Iterator<Item = Bytes> {
+        let term = self.term.map(|term| Bytes::copy_from_slice(&term.to_be_bytes()));
+        sync_state::to_parts(self.floors).into_iter().chain(term)
+    }
+
+    pub(crate) fn from_parts(parts: &[Bytes]) -> Self {
+        let term = parts.get(1).and_then(|part| part.first_chunk()).map(|bytes| u64::from_be_bytes(*bytes));
+        Self { floors: sync_state::from_parts(parts).unwrap_or_default(), term }
+    }
+}
