@@ -124,6 +124,7 @@ bugs! {
     IdleUnconfirmed = "a leader says that there is nothing to trim or to take without asking a quorum whether it still leads",
     OpenRecordMissing = "a record of an open transaction counts as missing, so its queue settles it (a committed job is lost)",
     PublishOvertakes = "a leader appends a pipelined request whose predecessor it has refused (the messages of a channel change their order)",
+    PublishOmitsTerm = "a publish does not name its leader's term (a reelected leader stores a delayed message and its resent copy)",
     ExpiredQueueDeclared = "a declaration succeeds although its queue has just expired (the next confirmed message is lost)",
     KeyFreedEarly = "the next message of a key is delivered before the settlement of the last one is committed",
     ExpectationIgnored = "an append passes whatever it expects of its key's last record (both writers of a compare-and-set win)",

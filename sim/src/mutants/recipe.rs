@@ -219,6 +219,7 @@ fn of_queues(bug: Bug) -> Option<Recipe> {
         TieTakesEarlierClock => Recipe::new(&[Queues], &[CLOCK_JUMPS, RESTARTS, DEATHS]),
         BytesEstimated | HungConsumerFed => Recipe::new(&[Probes], &[]),
         PublishOvertakes => Recipe::new(&[Probes], &[NEW_LEADERS, TRANSFERS, SLOW_LINKS]),
+        PublishOmitsTerm => Recipe::new(&[Queues], &[NEW_LEADERS, TRANSFERS, SLOW_LINKS]),
         ExpiredQueueDeclared => Recipe::new(&[Probes], &[SLOW_DISKS]),
         BlockedPublishDropped => Recipe::new(&[Probes], &[FULL_DISKS]),
         PlacesForgotten => Recipe::new(&[Probes], &[TRANSFERS]),

@@ -3,6 +3,7 @@ use bytes::Bytes;
 use model::NodeId;
 use model::controller::topology::Overflow;
 use model::level::Level;
+use model::planted::{self, Bug};
 use tokio::time::{Instant, timeout};
 
 use super::in_flight::{InFlight, RpcResult};
@@ -87,7 +88,8 @@ impl Link {
         // Older releases expect a floor only for a message with an id.
         let floors = messages.iter().map(|one| one.floor.filter(|_| is_pipelined || one.id.is_some()));
         let floors = if floors.clone().any(|floor| floor.is_some()) { floors.collect() } else { Vec::new() };
-        parts.extend(PublishTrailer { floors, term: Some(term) }.into_parts());
+        let trailer = PublishTrailer { floors, term: (!planted::is(Bug::PublishOmitsTerm)).then_some(term) };
+        parts.extend(trailer.into_parts());
 
         let answer = self.send(leader, request, parts);
         in_flight.window.push(SentRequest { messages, leader, term, sequence, floor: in_flight.floor, sent_at });
