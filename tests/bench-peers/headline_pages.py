@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import chart
 import tables
-from headline_plan import CASES, DELAYED, FLOTILLA, HEADLINES, NETWORKS, TARGETS, WORKLOADS, Case, Target
+from headline_plan import CASES, FLOTILLA, HEADLINES, NETWORKS, TARGETS, WORKLOADS, Case, Target
 from headline_results import Results, Spread
 from programs import ROOT
 
@@ -82,9 +82,11 @@ def conditions(results: Results) -> dict[str, str]:
 
 def full(results: Results) -> str:
     items = conditions(results)
-    delayed = [one.report["round_trip_ms"] for case in CASES if case.network == DELAYED for one in results.of(case)]
-    if delayed:
-        items["Round trip between nodes under load, ms"] = f"{Spread.of(delayed):.2f}"
+    reports = [one.report for case in CASES for one in results.of(case)]
+    for key, title, form in [("round_trip_ms", "Round trip between nodes under load, ms", ".2f"),
+                             ("compiler_share", "JIT compilation as a share of Kafka's CPU time", ".0%")]:
+        if values := [report[key] for report in reports if key in report]:
+            items[title] = format(Spread.of(values), form)
     return "\n".join([*(details(results, network) for network in NETWORKS), targets(results)]) + tables.bullets(items)
 
 

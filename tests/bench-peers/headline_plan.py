@@ -70,6 +70,10 @@ WORKLOADS = HEADLINES | {
                                     plan.bench(f"{plan.BATCHES} --partitions {count}"))
     for count in (6, 100)
 }
+# The Java clients come first, because a JVM discards compiled code when a new kind of request takes another path.
+KAFKA_WARM_UP = [workload.load for workload in HEADLINES.values() if workload.peer == "Kafka"] + plan.JVM_WARM_UP
+# The duration of that warm-up, as a multiple of the duration of a measurement.
+KAFKA_WARM_UP_FACTOR = 10
 
 
 @dataclass(frozen=True)
@@ -111,23 +115,20 @@ CASES = PEER_CASES | {case for target in TARGETS for case in (target.ours, targe
 
 @dataclass(frozen=True)
 class Turn:
-    """Cases of one system and network that run on one new cluster."""
-
     round: int
-    cases: list[Case]
+    case: Case
+
+    def __str__(self) -> str:
+        return f"round {self.round}, {self.case.network}, {self.case.workload}, {self.case.system}"
 
 
 def turns(rounds: int) -> Iterator[Turn]:
-    """Each case gets a new cluster, so that no load pays for the cleanup of another. Kafka keeps its warm JVMs."""
+    """All turns for one peer and network are consecutive, so that Kafka's JVMs need only one warm-up for them."""
     for peer in PEERS:
         for network in NETWORKS:
             cases = [Case(name, network, system) for name, workload in WORKLOADS.items() if workload.peer == peer
                      for system in (peer, FLOTILLA, PREVIOUS_RELEASE, JETSTREAM_REFERENCE)]
-            cases = [case for case in cases if case in CASES]
-            clusters = [[case for case in cases if case.system == "Kafka"]]
-            clusters += [[case] for case in cases if case.system != "Kafka"]
-
             for number in range(1, rounds + 1):
-                yield from (Turn(number, cases) for cases in clusters if cases)
+                yield from (Turn(number, case) for case in cases if case in CASES)
                 # A machine that speeds up or slows down must not favor the system that goes first.
-                clusters.reverse()
+                cases.reverse()

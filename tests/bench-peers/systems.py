@@ -11,6 +11,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -29,9 +30,9 @@ START_SECONDS = 180
 STOP_SECONDS = 20
 
 
-def free_ports(count: int) -> int:
+def free_ports(count: int, lowest: int = 21_000) -> int:
     """The first of `count` free ports in a row, below those that the kernel gives to connections."""
-    for base in range(21_000, 30_000, count):
+    for base in range(lowest, 30_000, count):
         try:
             for port in range(base, base + count):
                 with socket.socket() as probe:
@@ -132,8 +133,7 @@ def kill(cluster: Cluster) -> None:
 
 @contextlib.contextmanager
 def running(system: System, parent: Path, namespaces: tuple[str, ...] = ()) -> Iterator[Cluster]:
-    site = Site(parent / "cluster", namespaces)
-    site.folder.mkdir()
+    site = Site(Path(tempfile.mkdtemp(prefix="cluster-", dir=parent)), namespaces)
     try:
         cluster = system.start(site)
         try:
@@ -216,9 +216,11 @@ class Kafka:
         # Kafka would keep the files of a deleted topic for a minute, and the next load needs the space.
         settings += ["--set", "log.segment.delete.delay.ms=1000", "--set", "log.initial.task.delay.ms=1000"]
         settings += ["--namespaces", ",".join(site.namespaces)]
+        # Flotilla can start beside these brokers, and `free_ports` does not see the ports in a node's namespace.
+        port = free_ports(110, lowest=25_000)
         ready = site.spawn_until([programs.ROOT / "tests" / "clients" / "peer-kafka", "--nodes", str(NODES),
-                                  "--port", str(free_ports(110)), "--heap", "1g", "--gc", "G1", "--data", data,
-                                  *settings], "ready ")
+                                  "--port", str(port), "--heap", "1g", "--gc", "G1", "--data", data, *settings],
+                                 "ready ")
         pids = [int(file.read_text()) for file in sorted(data.glob("*.pid"))]
         return Cluster("kafka", ready.split()[1].split(","), pids)
 
