@@ -62,13 +62,18 @@ def verdict(results: Results, target: Target) -> str:
 def targets(results: Results) -> str:
     rows = []
     for target in TARGETS:
+        ratio = results.ratio(target.ours, target.other)
+        if not ratio:
+            continue
         workload = WORKLOADS[target.ours.workload]
         other = WORKLOADS[target.other.workload].title if target.other.system == FLOTILLA else target.other.system
-        ratio = results.ratio(target.ours, target.other)
-        rows.append([f"{workload.peer}: {workload.title}", NETWORKS[target.ours.network], other,
-                     f"{ratio:.2f}" if ratio else "", f"{target.ratio_min:g}: {verdict(results, target)}",
+        rows.append([f"{workload.peer}: {workload.title}", NETWORKS[target.ours.network], other, f"{ratio:.2f}",
+                     f"{target.ratio_min:g}: {verdict(results, target)}",
                      listed(one.commit for one in results.of(target.ours))])
-    return tables.grid(["Flotilla's workload", "Network", "Compared with", "Ratio", "Target", "Commit"], rows)
+    text = tables.grid(["Flotilla's workload", "Network", "Compared with", "Ratio", "Target", "Commit"], rows)
+    if missing := [target.other.system for target in TARGETS if verdict(results, target) == NOT_MEASURED]:
+        text += tables.paragraph(f"Targets that this run did not measure: {len(missing)} (against {listed(missing)}).")
+    return text
 
 
 def conditions(results: Results) -> dict[str, str]:
