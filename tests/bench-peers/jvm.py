@@ -15,7 +15,7 @@ WARM_UP_LOAD_SECONDS = 5
 
 
 def compiler_threads(cluster: Cluster) -> list[Path]:
-    """The directories of these threads in /proc."""
+    """Returns the /proc directory of each compiler thread of the brokers."""
     threads = []
     for pid in cluster.pids:
         for thread in Path(f"/proc/{pid}/task").iterdir():
