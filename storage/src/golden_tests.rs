@@ -16,7 +16,7 @@ use crate::compression::{self, Codec};
 use crate::engine::sim::{SimDisk, SimEngine};
 use crate::engine::{Engine, Op, ScanLimit, Table};
 use crate::identity::{self, Terms};
-use crate::{LogEntry, Owner, Reader, RowKind, codec, keys, roster};
+use crate::{LogEntry, Owner, Reader, RowKind, codec, issuer_keys, keys, roster};
 pub(crate) use golden::Golden;
 use golden::variants;
 
@@ -134,6 +134,21 @@ fn a_folder_that_was_condemned_says_why() {
         old.write(&stored, true).unwrap();
         let refused = identity::claim(old.as_ref(), &owner(), StoreId(1)).unwrap_err();
         assert!(refused.to_string().contains("an old copy"), "{refused}");
+    });
+}
+
+#[test]
+fn the_key_set_of_an_issuer() {
+    let engine = SimDisk::new(1).open();
+    let key_set = Bytes::from_static(br#"{"keys":[]}"#);
+    issuer_keys::write(engine.as_ref(), b"source", key_set.clone()).unwrap();
+    let key = keys::meta(RowKind::Identity, GroupId(0), b"issuer-keys:source");
+
+    check("6/issuer-keys", |golden| {
+        let stored = pin_tables(golden, &engine, &[(Table::Meta, "Key set", key)]);
+        let old = SimDisk::new(1).open();
+        old.write(&stored, true).unwrap();
+        assert_eq!(issuer_keys::read(old.as_ref(), b"source").unwrap(), Some(key_set));
     });
 }
 

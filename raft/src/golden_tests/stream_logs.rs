@@ -12,11 +12,15 @@ mod replay;
 mod transactions;
 mod upgraded;
 
-use model::Reply;
 use model::machine::{AppendError, AppendReply};
-use model::stream::{Change, Command, ConsumerConflict, DeadlineCommand, IdRefusal, StreamRefusal, UnmetCondition};
+use model::mirror::{MirrorChange, MirrorRefusal};
+use model::named::Named;
+use model::stream::{
+    Change, Command, ConsumerConflict, DeadlineCommand, IdRefusal, LedgerCommand, StreamRefusal, UnmetCondition,
+};
+use model::{Reply, limits};
 
-use replay::{Coverage, Script};
+use replay::{Coverage, Log, Script};
 
 use crate::machine::Machine;
 
@@ -69,6 +73,30 @@ const LOGS: &[(&str, Script)] = &[
     ("6/log-ledger", upgraded::ledger),
     ("6/log-mirrored-topic", mirrors::topic),
     ("6/log-mirrored-bucket", mirrors::bucket),
+    ("6/log-mirror-refusals", mirrors::refusals),
+    ("6/log-mirror-adopted", mirrors::adopted),
+    ("6/log-mirror-consumers", mirrors::consumers),
+    ("6/log-resend-keys", appends::resend_keys),
+    ("6/log-full-resend-window", appends::full_resend_window),
+    ("6/log-adjusted-ack-wait", cursors::adjusted_ack_wait),
+    ("6/log-ledger-late-start", upgraded::late_ledger),
+];
+
+/// The scripts of older levels, replayed in an upgraded log with a ledger, whose rows count what each command does.
+const LEDGER_LOGS: &[(&str, Script)] = &[
+    ("6/log-ledger-consumers", cursors::consumers),
+    ("6/log-ledger-claims", cursors::claims),
+    ("6/log-ledger-dead-letters", cursors::dead_letters),
+    ("6/log-ledger-leases", cursors::leases),
+    ("6/log-ledger-unsent", cursors::unsent),
+    ("6/log-ledger-group-ranges", cursors::group_ranges),
+    ("6/log-ledger-lease-ranges", cursors::lease_ranges),
+    ("6/log-ledger-share-groups", cursors::share_groups),
+    ("6/log-ledger-share-group-retention", cursors::share_group_retention),
+    ("6/log-ledger-eviction", upgraded::eviction),
+    ("6/log-ledger-delete-policies", upgraded::delete_policies),
+    ("6/log-ledger-interest", upgraded::interest),
+    ("6/log-ledger-readers", upgraded::readers),
 ];
 
 /// Asserts that each pattern matches one of the values. A variant without a pattern does not compile.
@@ -108,8 +136,18 @@ fn stored_logs_give_the_stored_replies_and_rows() {
             Command::Deadline(DeadlineCommand::Lift),
             Command::Delete(_),
             Command::TrimStep(_),
-            Command::Ledger(_),
-            Command::Mirror(..),
+            Command::Ledger(LedgerCommand::Start),
+            Command::Ledger(LedgerCommand::Purge { .. }),
+            Command::Ledger(LedgerCommand::Mark { .. }),
+            Command::Mirror(_, Named(MirrorChange::Begin)),
+            Command::Mirror(_, Named(MirrorChange::Adopt)),
+            Command::Mirror(_, Named(MirrorChange::Trim { .. })),
+            Command::Mirror(_, Named(MirrorChange::Remove(_))),
+            Command::Mirror(_, Named(MirrorChange::Verified(_))),
+            Command::Mirror(_, Named(MirrorChange::Open { .. })),
+            Command::Mirror(_, Named(MirrorChange::CopiedBack(_))),
+            Command::Mirror(_, Named(MirrorChange::Freeze)),
+            Command::Mirror(_, Named(MirrorChange::Release)),
             Command::ExpireProducers(_),
             Command::Change(_, Change::Close),
             Command::Change(_, Change::Configure(_)),
@@ -137,6 +175,27 @@ fn stored_logs_give_the_stored_replies_and_rows() {
     assert_refusals_are_covered(&coverage);
 }
 
+#[test]
+fn stored_logs_with_a_ledger_give_the_stored_replies_and_rows() {
+    for (set, script) in LEDGER_LOGS {
+        let with_ledger = |log: &mut Log<'_>| {
+            log.commands([Command::Upgrade, Command::Ledger(LedgerCommand::Start)]);
+            script(log);
+        };
+        replay::run(set, Machine::Partition(Box::default()), with_ledger, &mut Coverage::default());
+    }
+}
+
+/// Apply reads these limits, so a changed limit changes its result. Logs that reach them are too large to store.
+#[test]
+fn the_limits_that_no_log_reaches_keep_their_released_values() {
+    assert_eq!(limits::POLICIES_MAX, 5_000);
+    assert_eq!(limits::MIGRATION_NOTES_BYTES_MAX, 16 << 20);
+    assert_eq!(limits::MARKS_PER_COMMAND_MAX, 8_192);
+    assert_eq!(limits::MARK_PAGES_SHARED, 16_384);
+    assert_eq!(limits::MARK_PAGES_RESERVED, 16);
+}
+
 fn assert_refusals_are_covered(coverage: &Coverage) {
     // The exceptions take a stream of `STREAM_BYTES_MAX`, which is too slow to fill here.
     assert_covers!(coverage.replies.iter().flat_map(refusals), [
@@ -149,7 +208,12 @@ fn assert_refusals_are_covered(coverage: &Coverage) {
         StreamRefusal::NotOwnTopic,
         StreamRefusal::Invalid(_),
         StreamRefusal::NotHeld,
-        StreamRefusal::Mirror(_),
+        StreamRefusal::Mirror(MirrorRefusal::NotMirror),
+        StreamRefusal::Mirror(MirrorRefusal::Used),
+        StreamRefusal::Mirror(MirrorRefusal::Fenced { .. }),
+        StreamRefusal::Mirror(MirrorRefusal::WrongPhase(_)),
+        StreamRefusal::Mirror(MirrorRefusal::WrongEnd { .. }),
+        StreamRefusal::Mirror(MirrorRefusal::Misplaced { .. }),
         StreamRefusal::Conflict(ConsumerConflict::ConsumersMax),
         StreamRefusal::Conflict(ConsumerConflict::Unfiltered),
         StreamRefusal::Conflict(ConsumerConflict::Overlap),
@@ -167,7 +231,9 @@ fn assert_refusals_are_covered(coverage: &Coverage) {
         StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Sealed)),
         StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)),
         StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Mirrored)),
-    ], except StreamRefusal::StreamFull | StreamRefusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(UnmetCondition::KeysMax)));
+    ], except StreamRefusal::StreamFull
+        | StreamRefusal::Mirror(MirrorRefusal::Full)
+        | StreamRefusal::Id(IdRefusal::StreamFull | IdRefusal::Unmet(UnmetCondition::KeysMax)));
 }
 
 fn refusals(reply: &Reply) -> Vec<StreamRefusal> {

@@ -3,6 +3,7 @@
 use model::cursor::Once;
 use model::cursor::ackset::{self, Chunk, Ranges};
 use model::machine::Write;
+use model::mirror::{MirrorPhase, MirrorRefusal};
 use model::named::Named;
 use model::stream::{Account, LedgerCommand, LedgerHead, LedgerKey, LedgerValue};
 use model::stream::{
@@ -96,6 +97,22 @@ fn rules_that_adjust_pending_messages() {
     let change = Change::Configure(Named(Rules { leases: Some(Box::new(leases)), ..Rules::default() }));
     check("6/adjusted-leases", |golden| {
         pin(golden, "Configure", &change);
+    });
+}
+
+#[test]
+fn refusals_of_a_mirror() {
+    check("6/mirror-refusals", |golden| {
+        variants!(golden, MirrorRefusal {
+            NotMirror: MirrorRefusal::NotMirror;
+            Used: MirrorRefusal::Used;
+            Fenced: MirrorRefusal::Fenced { epoch: 300 };
+            WrongPhase: MirrorRefusal::WrongPhase(MirrorPhase::Copying), MirrorRefusal::WrongPhase(MirrorPhase::Open),
+                MirrorRefusal::WrongPhase(MirrorPhase::Frozen), MirrorRefusal::WrongPhase(MirrorPhase::Released);
+            WrongEnd: MirrorRefusal::WrongEnd { end: 300 };
+            Misplaced: MirrorRefusal::Misplaced { offset: 300 };
+            Full: MirrorRefusal::Full;
+        });
     });
 }
 

@@ -184,3 +184,36 @@ pub(super) fn expected_offset(log: &mut Log<'_>) {
     log.publish([put(7), put(8), at(1), at(2)]);
     log.publish([put(8), swap(7, 3, 3)]);
 }
+
+/// A queue stores a message with a resend key only once until the key expires.
+pub(super) fn resend_keys(log: &mut Log<'_>) {
+    let open = cursor::Batch(vec![CursorCommand::Open { cursor: 0, config: ackset::Config::default() }]);
+    log.apply(Payload::command(Tag::CursorBatch, log.now_ms, codec::encode(&open)));
+
+    for (elapsed_ms, keys) in [(0, [1, 1, 2]), (999, [1, 2, 3]), (1, [1, 3, 4])] {
+        log.now_ms += elapsed_ms;
+        let until = log.now_ms + 1_000;
+        log.publish(keys.map(|key| MessageMeta { once: Some(Once::for_resend(key, until)), ..MessageMeta::default() }));
+        log.change_leader();
+    }
+}
+
+/// The 81,921st key evicts the oldest resend key, and not the publisher's message id 0.
+pub(super) fn full_resend_window(log: &mut Log<'_>) {
+    let publish = |log: &mut Log<'_>, keys: &[u128]| {
+        log.now_ms += 1;
+        let until = log.now_ms + 120_000;
+        let once = |key: u128| if key == 0 { Once { until, key } } else { Once::for_resend(key, until) };
+        let plain = only_if(Condition::default());
+        log.publish(keys.iter().map(|&key| MessageMeta { once: Some(once(key)), ..plain }));
+    };
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits { window_ms: 120_000, ..StreamLimits::default() });
+    for keys in Vec::from_iter(0..81_920_u128).chunks(1_023) {
+        publish(log, keys);
+    }
+
+    publish(log, &[1, 81_920]);
+    publish(log, &[0, 2, 1]);
+    assert_eq!(log.partition().extent().next, 81_922, "the new key and the evicted key are stored");
+}

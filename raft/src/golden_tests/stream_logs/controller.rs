@@ -1,9 +1,12 @@
-//! The golden logs of the controller: features, configs, quotas, the archive, security, Redis strings and queues.
+//! The golden logs of the controller: features, configs, quotas, the archive, security, Redis strings, queues and
+//! migrations.
 
 use model::command::{Payload, Tag};
-use model::controller::migrations::{CheckedTopic, Migration, MigrationChange, Side};
+use model::controller::migrations::{
+    CheckedTopic, MigratedTopic, Migration, MigrationChange, MigrationCommand, MigrationSource, NoteChange, Side,
+};
 use model::controller::quotas::{QuotaChange, QuotaEntity};
-use model::controller::security::{Acl, SecurityChange, UserChange};
+use model::controller::security::{Acl, Algorithm, Nkey, SecurityChange, TokenBinding, Update, UserChange};
 use model::controller::topology::{Arguments, NewQueue, Policy, PutStream, PutStrings, QueueSpec, TopologyChange};
 use model::controller::{
     AlterConfigs, ArchiveSettings, Command, ConfigResource, CreateTopics, DeleteTopics, FeatureUpdate, FirstLevel,
@@ -17,7 +20,7 @@ use storage::codec;
 
 use super::replay::{self, Coverage, Log, Script};
 use crate::golden_tests::controller::{TOPIC, migration_command, migration_record, quota_changes, registration, texts};
-use crate::golden_tests::security::streams_acl;
+use crate::golden_tests::security::{changes as security_changes, streams_acl};
 use crate::golden_tests::topology::{policy, put_strings, subject_stream};
 use crate::machine::Machine;
 
@@ -31,6 +34,12 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-controller-policy-limit", policy_limit),
     ("6/log-controller-many-policies", many_policies),
     ("6/log-controller-migration", migration),
+    ("6/log-controller-upgrade", upgrade_to_level6),
+    ("6/log-controller-secure-start", secure_start),
+    ("6/log-controller-disk-quotas", disk_quotas),
+    ("6/log-controller-identities", identities),
+    ("6/log-controller-migration-runs", migration_runs),
+    ("6/log-controller-migration-topics", migration_topics),
 ];
 
 #[test]
@@ -260,4 +269,159 @@ fn migration(log: &mut Log<'_>) {
     let returned = migrate(log, decide(epoch, Side::Returned)).unwrap();
     assert_eq!(migrate(log, remove(epoch)), None);
     migrate(log, remove(returned)).unwrap();
+}
+
+/// The upgrade from level 5 enables the configs of a share group's backoff.
+fn upgrade_to_level6(log: &mut Log<'_>) {
+    let set_backoff = |log: &mut Log<'_>| {
+        let mut changes = Vec::new();
+        for key in ["flotilla.retry.backoff.ms", "flotilla.retry.backoff.max.ms"] {
+            for value in ["-1", "0", "1000"] {
+                changes.push((ConfigResource::Group(format!("{key}-{value}")), texts(&[(key, value)])));
+            }
+        }
+        apply(log, Command::AlterConfigs(AlterConfigs { changes, validate_only: false }));
+    };
+    bootstrap(log, 5);
+    set_backoff(log);
+    apply(log, Command::Upgrade(features(&[("storage.version", 6)], false)));
+    set_backoff(log);
+    apply(log, Command::Upgrade(features(&[("storage.version", 5)], true)));
+}
+
+/// Only the first `Begin` sets the credentials and enables streams.
+fn secure_start(log: &mut Log<'_>) {
+    apply(log, Command::Found { cluster_id: "flotilla-test".to_owned(), founders: 3 });
+    apply(log, Command::Begin(Named(FirstLevel { level: 6, security: security_changes(), streams: true })));
+    apply(log, Command::Begin(Named(FirstLevel { level: 6, security: vec![put_user("cy")], streams: false })));
+}
+
+/// A disk quota needs its virtual host and is deleted with it. A topic prefix needs no topic.
+fn disk_quotas(log: &mut Log<'_>) {
+    let set = |log: &mut Log<'_>, bytes: Option<f64>| {
+        let entities = [QuotaEntity::of_vhost("shop"), QuotaEntity::of_topic_prefix("shop.")];
+        let changes = entities.map(|entity| QuotaChange::new(entity, [("max-disk-bytes", bytes)]).unwrap());
+        apply(log, Command::SetQuotas(Named(changes.to_vec())));
+    };
+    bootstrap(log, 6);
+    set(log, Some(1e12));
+    change(log, "shop", TopologyChange::AddVhost).unwrap();
+    for bytes in [Some(1e12), None, Some(1e9)] {
+        set(log, bytes);
+    }
+    change(log, "shop", TopologyChange::DropVhost).unwrap();
+}
+
+/// A token binding or an nkey belongs to one user, who gets a new id on losing either.
+fn identities(log: &mut Log<'_>) {
+    let secure = |log: &mut Log<'_>, change: SecurityChange| {
+        apply(log, Command::Secure(Named(vec![change])));
+    };
+    let put = |name: &str, binding: Update<TokenBinding>, nkey: Update<Nkey>| {
+        SecurityChange::PutUser(UserChange { name: name.to_owned(), binding, nkey, ..UserChange::default() })
+    };
+    let binding = |subject: &str| {
+        Update::Set(TokenBinding { issuer: "i".to_owned(), claim: "sub".to_owned(), subject: subject.to_owned() })
+    };
+    let nkey = |key: &str| Update::Set(Nkey { key: key.to_owned(), vhost: "/".to_owned() });
+    bootstrap(log, 6);
+    for _repeated in 0..2 {
+        secure(log, put("ann", binding("a"), nkey("UA")));
+    }
+    let too_long = "s".repeat(513);
+    for subject in ["a", "", "line\nbreak", too_long.as_str(), &too_long[1..]] {
+        secure(log, put("bob", binding(subject), Update::Keep));
+    }
+    secure(log, put("bob", Update::Keep, nkey("UA")));
+
+    secure(log, put("ann", binding("b"), Update::Keep));
+    secure(log, put("ann", Update::Keep, Update::Remove));
+    secure(log, put("ann", Update::Remove, Update::Keep));
+    secure(log, put("bob", binding("b"), nkey("UA")));
+
+    // A user with a binding outlives the deletion of its last SCRAM keys.
+    let set_keys = security_changes().into_iter().find(|change| matches!(change, SecurityChange::SetKeys { .. }));
+    secure(log, set_keys.unwrap());
+    secure(log, SecurityChange::SetKeys { name: "bob".to_owned(), algorithm: Algorithm::Sha512, keys: None });
+
+    secure(log, SecurityChange::RemoveUser("bob".to_owned()));
+    secure(log, put("ann", binding("b"), nkey("UA")));
+}
+
+fn migration_step(name: &str, change: MigrationChange) -> MigrationCommand {
+    MigrationCommand { name: name.to_owned(), epoch: None, change, notes: Vec::new() }
+}
+
+/// Returns the version of the image after the command, which is the epoch that an accepted command assigns.
+fn apply_step(log: &mut Log<'_>, command: MigrationCommand) -> u64 {
+    let body = codec::encode(&Command::Migrate(Named(Box::new(command))));
+    match log.apply(Payload::command(Tag::Controller, log.now_ms, body)) {
+        Reply::Controller(reply) => reply.version,
+        other => panic!("a controller command got the reply {other:?}"),
+    }
+}
+
+/// A new run fences the previous one, notes compare and set, and a cluster has at most 16 migrations.
+fn migration_runs(log: &mut Log<'_>) {
+    let Migration { source, report, .. } = migration_record();
+    let start = |name: &str| migration_step(name, MigrationChange::Start(source.clone()));
+    let progress = |report| migration_step("old", MigrationChange::Progress(report));
+    bootstrap(log, 6);
+    apply_step(log, progress(None));
+    let fenced = apply_step(log, start("old"));
+    apply_step(log, progress(Some(report)));
+
+    log.now_ms += 1_000;
+    let other = MigrationSource { identity: "two".to_owned(), ..source.clone() };
+    apply_step(log, migration_step("old", MigrationChange::Start(other)));
+    let current = apply_step(log, start("old"));
+    for epoch in [fenced, current] {
+        apply_step(log, MigrationCommand { epoch: Some(epoch), ..progress(None) });
+    }
+
+    for (expected, value) in [(None, Some("a")), (None, Some("b")), (Some("a"), None)] {
+        let note = NoteChange::swap("stop", expected.map(str::to_owned), value.map(str::to_owned));
+        apply_step(log, MigrationCommand { notes: vec![note], ..progress(None) });
+    }
+    for number in 2..=17 {
+        apply_step(log, start(&format!("m{number}")));
+    }
+}
+
+/// A topic belongs to one migration, can be cut over again during a rollback, and survives its release.
+fn migration_topics(log: &mut Log<'_>) {
+    let Migration { source, topics, .. } = migration_record();
+    let add = |name: &str, id: TopicId| {
+        let topic = MigratedTopic { id, ..topics["orders"].clone() };
+        migration_step(name, MigrationChange::Add([("orders".to_owned(), topic)].into()))
+    };
+    let checked = |epoch: u64, partitions: usize| vec![CheckedTopic { name: "orders".to_owned(), epoch, partitions }];
+    let decide = |topics: Vec<CheckedTopic>, side: Side, copies_back: bool| {
+        migration_step("old", MigrationChange::Decide { topics, groups: Vec::new(), side, copies_back })
+    };
+    let remove =
+        |topics: Vec<CheckedTopic>, ends: bool| migration_step("old", MigrationChange::Remove { topics, ends });
+    bootstrap(log, 6);
+    let created = vec![NewTopic { partitions: 1, ..NewTopic::named("orders", TOPIC) }];
+    apply(log, Command::CreateTopics(CreateTopics { topics: created, validate_only: false, auto: false }));
+    for name in ["old", "other"] {
+        apply_step(log, migration_step(name, MigrationChange::Start(source.clone())));
+    }
+
+    apply_step(log, add("old", TopicId([8; 16])));
+    let mut epoch = apply_step(log, add("old", TOPIC));
+    apply_step(log, add("old", TOPIC));
+    apply_step(log, add("other", TOPIC));
+    apply_step(log, remove(Vec::new(), true));
+    apply_step(log, decide(checked(epoch, 2), Side::Flotilla, true));
+
+    let sides = [(Side::Flotilla, false), (Side::Returning, true), (Side::Flotilla, true), (Side::Released, false)];
+    for (side, copies_back) in sides {
+        epoch = apply_step(log, decide(checked(epoch, 1), side, copies_back));
+    }
+    apply_step(log, remove(checked(epoch, 1), false));
+
+    // Removing a topic that is still a mirror deletes the topic.
+    let epoch = apply_step(log, add("old", TOPIC));
+    apply_step(log, remove(checked(epoch, 1), true));
 }

@@ -21,6 +21,7 @@ const LOGS: &[(&str, Script)] = &[
     ("5/log-coordinator-offsets", offsets),
     ("6/log-coordinator-eviction", eviction),
     ("6/log-coordinator-overlap", overlap),
+    ("6/log-coordinator-overlap-ends", overlap_ends),
     ("5/log-coordinator-share-assignment", share_assignment),
 ];
 
@@ -92,6 +93,40 @@ fn overlap(log: &mut Log<'_>) {
             EndTransaction { producer, outcome: Outcome::Commit, raises_epoch: true, number: None, fresh_id: None };
         transact(log, [add, TransactionChange::End(end)].map(change));
     }
+}
+
+/// Overlapping transactions complete in both orders, and the later one can time out or be fenced.
+fn overlap_ends(log: &mut Log<'_>) {
+    let change = |change| TransactionCommand::Change { id: "till".to_owned(), completed: None, change };
+    let complete = |number| TransactionCommand::Complete(vec![("till".to_owned(), number)]);
+    let add = |log: &mut Log<'_>, epoch: i16| {
+        let number = log.index;
+        let participants = Participants { partitions: [TOPIC_PARTITION].into(), ..Participants::default() };
+        transact(log, [change(TransactionChange::AddOverlapping { producer: producer(epoch), participants })]);
+        number
+    };
+    let commit = |epoch| {
+        let producer = producer(epoch);
+        let end =
+            EndTransaction { producer, outcome: Outcome::Commit, raises_epoch: true, number: None, fresh_id: None };
+        change(TransactionChange::End(end))
+    };
+    transact(log, [change(init(None))]);
+
+    let first = add(log, 0);
+    transact(log, [commit(0)]);
+    add(log, 1);
+    transact(log, [complete(first), commit(1)]);
+
+    // Completing the third transaction completes the second one too.
+    let third = add(log, 2);
+    transact(log, [commit(2), complete(third)]);
+
+    add(log, 3);
+    transact(log, [commit(3)]);
+    let fifth = add(log, 4);
+    transact(log, [change(TransactionChange::Abort { number: fifth }), change(init(None)), complete(fifth)]);
+    transact(log, [change(init(None))]);
 }
 
 /// The life of one transactional id: both protocols, retries, fencing and expiration.

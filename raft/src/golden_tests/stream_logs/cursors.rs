@@ -419,3 +419,25 @@ pub(super) fn lowered_ack_wait(log: &mut Log<'_>) {
         log.change_ranged(cursor, [Change::Take(log.plan("bob", &[0, 1]))]);
     }
 }
+
+/// With `adjusts_pending`, a new `ack_wait` moves the deadlines of running leases. A message that is due stays due.
+pub(super) fn adjusted_ack_wait(log: &mut Log<'_>) {
+    let configure = |ack_wait_ms| {
+        Change::Configure(Named(leased(5, Leases { ack_wait_ms, adjusts_pending: true, ..short_leases() })))
+    };
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits::default());
+    log.produce(3);
+    let cursor = log.open("workers", leased(5, short_leases()));
+    log.change_ranged(cursor, [Change::Take(log.plan("ann", &[0, 1]))]);
+    log.now_ms += 100;
+    log.change_ranged(cursor, [Change::Take(log.plan("bob", &[0, 2]))]);
+
+    for ack_wait_ms in [vec![30_000], vec![30_000], vec![50, 200]] {
+        log.change(cursor, [configure(ack_wait_ms)]);
+    }
+    for elapsed_ms in [49, 1, 150] {
+        log.now_ms += elapsed_ms;
+        log.change_ranged(cursor, [Change::Take(log.plan("cy", &[0, 1, 2]))]);
+    }
+}

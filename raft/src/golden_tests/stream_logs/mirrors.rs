@@ -5,7 +5,7 @@ use model::cursor::{MessageMeta, Once};
 use model::mirror::{MirrorChange, Placement};
 use model::named::Named;
 use model::record::{BatchFacts, CONTROL_BIT, sample_facts, thinned_batch};
-use model::stream::{Command, Condition, StreamLimits, Ttl, WantedId};
+use model::stream::{Command, Condition, LedgerCommand, RetentionPolicy, Rules, StreamLimits, Ttl, WantedId};
 
 use super::replay::Log;
 
@@ -59,4 +59,62 @@ pub(super) fn bucket(log: &mut Log<'_>) {
     change(log, 1, MirrorChange::Remove(vec![(0, 4), (16, 17)]));
     log.commands([Command::Trim { before: 20 }]);
     change(log, 1, MirrorChange::Open { end: 20, copies_back: false });
+}
+
+/// Steps that come before the migration begins, in the wrong phase, from an older run, or at the wrong offset.
+pub(super) fn refusals(log: &mut Log<'_>) {
+    change(log, 2, MirrorChange::Freeze);
+    place(log, 2, 0, &[]);
+    change(log, 2, MirrorChange::Begin);
+    change(log, 1, MirrorChange::Begin);
+    change(log, 2, MirrorChange::Trim { before: -1 });
+    place(log, 2, 0, &[]);
+
+    // The batch lies below the offset at which the entry begins.
+    let batch = thinned_batch(&sample_facts(1, log.now_ms), 9, 0, 7);
+    log.apply(Payload::append_placed(log.now_ms, Placement { epoch: 2, from: 10 }, vec![batch], &[]));
+
+    change(log, 2, MirrorChange::Remove(vec![(2, 3)]));
+    change(log, 2, MirrorChange::Verified(11));
+    change(log, 2, MirrorChange::CopiedBack(5));
+    change(log, 2, MirrorChange::Adopt);
+    change(log, 3, MirrorChange::Open { end: 9, copies_back: true });
+
+    change(log, 3, MirrorChange::Freeze);
+    change(log, 3, MirrorChange::Trim { before: 3 });
+    change(log, 3, MirrorChange::Release);
+    change(log, 3, MirrorChange::Begin);
+    change(log, 4, MirrorChange::Begin);
+}
+
+/// An adopted log keeps the records that are not copied back, until a cutover without a copy back ends the hold.
+pub(super) fn adopted(log: &mut Log<'_>) {
+    log.produce(6);
+    change(log, 1, MirrorChange::Adopt);
+    change(log, 1, MirrorChange::CopiedBack(2));
+    log.apply(Payload::log_start(log.now_ms, 4));
+
+    change(log, 2, MirrorChange::Freeze);
+    log.produce(1);
+    change(log, 3, MirrorChange::Open { end: 6, copies_back: true });
+    change(log, 4, MirrorChange::Open { end: 6, copies_back: false });
+    change(log, 4, MirrorChange::CopiedBack(3));
+    log.apply(Payload::log_start(log.now_ms, 4));
+}
+
+/// The consumer of a mirrored stream gets no message before the cutover, and does not lose what the source deletes.
+pub(super) fn consumers(log: &mut Log<'_>) {
+    log.commands([Command::Upgrade, Command::Ledger(LedgerCommand::Start)]);
+    log.set_limits(StreamLimits { retention: RetentionPolicy::Interest, ..StreamLimits::default() });
+    change(log, 1, MirrorChange::Begin);
+    let cursor = log.open("workers", Rules::default());
+    for from in [0, 10] {
+        place(log, 1, from, &[]);
+    }
+    log.take(cursor, "ann", &[2]);
+    change(log, 1, MirrorChange::Trim { before: 3 });
+    change(log, 1, MirrorChange::Remove(vec![(6, 7)]));
+
+    change(log, 2, MirrorChange::Open { end: 20, copies_back: false });
+    log.take(cursor, "ann", &[3, 12]);
 }

@@ -50,7 +50,7 @@ pub(super) struct Log<'a> {
 }
 
 /// Replays the log of the golden set `set` on `machine`, and compares the snapshot or checkpoint at its end too.
-pub(super) fn run(set: &str, machine: Machine, script: Script, coverage: &mut Coverage) {
+pub(super) fn run(set: &str, machine: Machine, script: impl FnOnce(&mut Log<'_>), coverage: &mut Coverage) {
     let (level, _) = set.split_once('/').expect("a set lies in the folder of its level");
     let gate = Gate::new();
     gate.raise(level.parse().unwrap());

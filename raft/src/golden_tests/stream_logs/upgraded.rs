@@ -212,3 +212,36 @@ pub(super) fn ledger(log: &mut Log<'_>) {
     log.commands([Command::Ledger(LedgerCommand::Purge { before: Some(3) }), Command::Trim { before: 3 }]);
     log.commands([Command::Evict(Ranges::of([(4, 6)]))]);
 }
+
+/// The ledger starts in a log whose cursors have lost messages. Retention then overtakes the idle cursor repeatedly.
+pub(super) fn late_ledger(log: &mut Log<'_>) {
+    let publish = |log: &mut Log<'_>| {
+        let batch = keyed_batch(&["order.1", "click", "order.2"], log.now_ms);
+        log.apply(Payload::append(log.now_ms, vec![batch]));
+    };
+    log.commands([Command::Upgrade]);
+    log.set_limits(StreamLimits { messages: Some(4), ..StreamLimits::default() });
+    let idle = log.open("idle", Rules::default());
+    let cursor = log.open("orders", filtered(&["order.*"], None));
+    publish(log);
+    publish(log);
+    log.take(cursor, "ann", &[3]);
+    log.commands([LedgerCommand::Start, LedgerCommand::Start].map(Command::Ledger));
+
+    // Only a mark for the account's current version counts.
+    for version in [1, 0, 0] {
+        log.commands([Command::Ledger(LedgerCommand::Mark { cursor, version, offsets: Ranges::of([(5, 6)]) })]);
+    }
+
+    // A loss stays recent for one hour.
+    for elapsed_ms in [0, 3_599_999, 3_600_000] {
+        log.now_ms += elapsed_ms;
+        publish(log);
+    }
+    log.take(idle, "bob", &[11]);
+    log.change(cursor, [Change::Configure(Named(filtered(&["click"], None)))]);
+
+    log.commands([Some(99), None].map(|before| Command::Ledger(LedgerCommand::Purge { before })));
+    log.commands([Command::Trim { before: 15 }]);
+    log.change(cursor, [Change::Close]);
+}
