@@ -17,6 +17,10 @@ async fn main() -> flotilla::Result<()> {
     let mails = flotilla.queue("mails").capacity(2).dedup(DECADE).await?;
     mails.publish(Message::from("welcome").with_id("ann").with_header("language", "en")).await?;
 
+    // From storage level 6 on, the entry is compressed, and a message without an id has a key for resends.
+    let reports = flotilla.queue("reports").dedup(DECADE).await?;
+    reports.publish("a line of a report\n".repeat(100)).await?;
+
     // All have one key, so each job is settled before the next one starts.
     let jobs = flotilla.queue("jobs").ordered().backoff(MOMENT, MOMENT).await?;
     jobs.publish_all(["done", "rejected", "retried", "waiting"].map(|job| Message::from(job).with_key("a"))).await?;

@@ -6,12 +6,14 @@ use std::path::Path;
 use std::process::Command;
 
 use model::command::Tag;
+use storage::compression::decompress;
 use storage::{Engine, RowKind, ScanLimit, Table};
 
 use crate::support::rocks::open;
 
 /// Each release, with the storage level of its stopped and killed folders.
-const RELEASES: [(&str, u8); 5] = [("8b48b01", 1), ("76c1351", 3), ("dcd32d8", 3), ("95145a06", 4), ("428b092b", 5)];
+const RELEASES: [(&str, u8); 6] =
+    [("8b48b01", 1), ("76c1351", 3), ("dcd32d8", 3), ("95145a06", 4), ("428b092b", 5), ("dc570727", 6)];
 const ALL: ScanLimit = ScanLimit { bytes: usize::MAX, rows: usize::MAX };
 const VERDICT: u8 = RowKind::Verdict as u8;
 /// The first byte of the keys of derived rows, which hold the index of a JetStream stream's subjects.
@@ -26,9 +28,55 @@ const UPGRADE: u8 = 14;
 const CONTROLLER_OF_LEVEL_4: [u8; 2] = [16, 17];
 /// SetArchive and SetQuotas.
 const CONTROLLER_OF_LEVEL_5: [u8; 2] = [18, 19];
+/// Migrate.
+const CONTROLLER_OF_LEVEL_6: [u8; 1] = [20];
 const COORDINATOR: [u8; 15] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14];
 /// Transaction, ShareBeat and Share.
 const COORDINATOR_OF_LEVEL_5: [u8; 3] = [15, 16, 17];
+/// The first byte of a compressed entry. The second is its codec.
+const COMPRESSED: u8 = 2;
+/// LZ4 and Zstandard.
+const CODECS: [u8; 2] = [1, 2];
+/// The versions of an append with resend keys, and of an append that a migration has placed.
+const APPENDS_OF_LEVEL_6: [u8; 2] = [4, 5];
+/// In the key of a cursor row, this cursor number marks a row of the stream. The kind of that row follows.
+const OF_STREAM: [u8; 4] = [0xff; 4];
+/// The head, an account and a page of marks.
+const LEDGER_ROWS: [u8; 3] = [15, 16, 17];
+/// The variant number of ExpireProducers, in a stream batch of one command.
+const EXPIRE_PRODUCERS: [u8; 2] = [1, 17];
+/// Level 6 adds these fields and variants to named values, which are JSON. Snapshots count as rows.
+const IN_ROWS_OF_LEVEL_6: [&str; 15] = [
+    "issuer-keys:",
+    r#""MaxDiskBytes""#,
+    r#""topic_prefix":"#,
+    r#""binding":"#,
+    r#""nkey":"#,
+    r#""migrations":"#,
+    r#""side":"source""#,
+    r#""side":"flotilla""#,
+    r#""side":"returned""#,
+    r#""phase":"Copying""#,
+    r#""phase":"Open""#,
+    r#""phase":"Frozen""#,
+    r#""phase":"Released""#,
+    r#""backoff":"#,
+    r#""adjusts_pending":true"#,
+];
+const IN_ENTRIES_OF_LEVEL_6: [&str; 12] = [
+    r#""MaxDiskBytes""#,
+    r#""binding":"#,
+    r#""nkey":"#,
+    r#""Decide":"#,
+    r#""Adopt""#,
+    r#"{"Trim":"#,
+    r#"{"Verified":"#,
+    r#"{"CopiedBack":"#,
+    r#""Freeze""#,
+    r#""backoff":"#,
+    r#""adjusts_pending":true"#,
+    r#""AddOverlapping":"#,
+];
 
 /// What the folders of one release hold.
 #[derive(Default)]
@@ -38,43 +86,95 @@ struct Found {
     controller: BTreeSet<u8>,
     coordinator: BTreeSet<u8>,
     values_apart: bool,
+    codecs: BTreeSet<u8>,
+    append_versions: BTreeSet<u8>,
+    stream_rows: BTreeSet<u8>,
+    expires_producers: bool,
+    /// The keys and values of all rows, as far as they are text.
+    row_text: String,
+    /// The same for the uncompressed entries.
+    entry_text: String,
 }
 
 impl Found {
+    /// Reads the first `nodes` folders of the archive `set`.
+    fn of(set: &str, nodes: u32) -> Self {
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../tests/baseline/{set}.tar.xz"));
+        let copy = tempfile::tempdir().expect("a temporary folder");
+        let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(copy.path()).status();
+        assert!(unpacked.expect("tar runs").success(), "{set} cannot be unpacked");
+
+        let mut found = Self::default();
+        (1..=nodes).for_each(|node| found.look(&copy.path().join(format!("node-{node}/db"))));
+        found
+    }
+
     fn look(&mut self, folder: &Path) {
         self.values_apart |= std::fs::read_dir(folder)
             .expect("a folder")
             .any(|file| file.expect("a file").file_name().to_string_lossy().ends_with(".values"));
         let engine = open(folder);
         let scan = |table| engine.scan(table, &[], &[0xff; 32], ALL, false).expect("the table can be read");
-        self.rows.extend(scan(Table::Meta).iter().map(|(key, _)| key[0]));
-        for (_, entry) in scan(Table::Log) {
-            let tag = entry[1];
-            let parts = usize::from(u16::from_le_bytes([entry[6], entry[7]]));
-            // Behind the header and the lengths of its parts: the version of the command, and which one it is.
-            let command = entry.get(20 + 4 * parts + 4 + 1).copied();
-            self.tags.insert(tag);
-            match tag {
-                tag if tag == Tag::Controller as u8 => self.controller.extend(command),
-                tag if tag == Tag::Coordinator as u8 => self.coordinator.extend(command),
-                _ => {}
+        for (key, value) in scan(Table::Meta) {
+            self.add_row(&key, &value);
+        }
+        for (_, stored) in scan(Table::Log) {
+            if stored[0] == COMPRESSED {
+                self.codecs.insert(stored[1]);
             }
+            self.add_entry(&decompress(stored).expect("the entry is intact"));
+        }
+    }
+
+    fn add_row(&mut self, key: &[u8], value: &[u8]) {
+        self.rows.insert(key[0]);
+        // The row's kind and its group take five bytes.
+        if key[0] == RowKind::Cursor as u8 && key[5..].starts_with(&OF_STREAM) {
+            self.stream_rows.insert(key[5 + OF_STREAM.len()]);
+        }
+        self.row_text.push_str(&String::from_utf8_lossy(key));
+        self.row_text.push_str(&String::from_utf8_lossy(value));
+    }
+
+    fn add_entry(&mut self, entry: &[u8]) {
+        let tag = entry[1];
+        let parts = usize::from(u16::from_le_bytes([entry[6], entry[7]]));
+        // Behind the header and the lengths of its parts: the version of the command, and then the command.
+        let command = entry.get(20 + 4 * parts + 4 + 1..).unwrap_or_default();
+        self.tags.insert(tag);
+        match tag {
+            tag if tag == Tag::Controller as u8 => self.controller.extend(command.first().copied()),
+            tag if tag == Tag::Coordinator as u8 => self.coordinator.extend(command.first().copied()),
+            tag if tag == Tag::Append as u8 => self.append_versions.extend([entry[2]]),
+            STREAM_BATCH => self.expires_producers |= command.starts_with(&EXPIRE_PRODUCERS),
+            _ => {}
+        }
+        self.entry_text.push_str(&String::from_utf8_lossy(entry));
+    }
+
+    fn check_level_6(&self, set: &str) {
+        assert_eq!(self.codecs, BTreeSet::from(CODECS), "codecs of {set}");
+        assert_eq!(lacks(&self.append_versions, &APPENDS_OF_LEVEL_6), [0_u8; 0], "versions of appends in {set}");
+        assert_eq!(lacks(&self.stream_rows, &LEDGER_ROWS), [0_u8; 0], "rows of ledgers in {set}");
+        for text in IN_ROWS_OF_LEVEL_6 {
+            assert!(self.row_text.contains(text), "no row of {set} has {text}");
+        }
+        for text in IN_ENTRIES_OF_LEVEL_6 {
+            assert!(self.entry_text.contains(text), "no entry of {set} has {text}");
         }
     }
 }
 
+fn lacks(found: &BTreeSet<u8>, expected: &[u8]) -> Vec<u8> {
+    expected.iter().copied().filter(|one| !found.contains(one)).collect()
+}
+
 #[test]
 fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/baseline");
     let sets =
         RELEASES.map(|(release, level)| ["stopped", "killed"].map(|ending| (format!("{release}/{ending}"), level)));
     for (set, level) in sets.into_iter().flatten() {
-        let copy = tempfile::tempdir().expect("a temporary folder");
-        let archive = stored.join(format!("{set}.tar.xz"));
-        let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(copy.path()).status();
-        assert!(unpacked.expect("tar runs").success(), "{set} cannot be unpacked");
-        let mut found = Found::default();
-        (1..=3).for_each(|node| found.look(&copy.path().join(format!("node-{node}/db"))));
+        let found = Found::of(&set, 3);
         // Only a fault quarantines a replica, so no client can cause that row.
         let mut rows: BTreeSet<u8> =
             (RowKind::Identity as u8..=RowKind::Recent as u8).filter(|kind| *kind != VERDICT).collect();
@@ -90,13 +190,30 @@ fn every_kind_of_row_and_entry_is_in_the_stored_folders() {
             controller.extend(CONTROLLER_OF_LEVEL_5);
             coordinator.extend(COORDINATOR_OF_LEVEL_5);
         }
+        if level >= 6 {
+            controller.extend(CONTROLLER_OF_LEVEL_6);
+            found.check_level_6(&set);
+        } else {
+            assert!(found.codecs.is_empty(), "{set} has compressed entries");
+        }
         assert_eq!(found.rows, rows, "rows of {set}");
         assert_eq!(found.tags, tags, "entries of {set}");
-        let lacks =
-            |has: &BTreeSet<u8>, all: &[u8]| all.iter().copied().filter(|one| !has.contains(one)).collect::<Vec<_>>();
         assert_eq!(lacks(&found.controller, &controller), [0_u8; 0], "commands of the controller in {set}");
         assert_eq!(lacks(&found.coordinator, &coordinator), [0_u8; 0], "commands of coordinators in {set}");
         assert_eq!(found.controller.contains(&UPGRADE), level >= 2, "Upgrade in {set}");
         assert!(found.values_apart, "{set} has no value log");
     }
+}
+
+#[test]
+fn the_stored_single_nodes_hold_what_the_three_nodes_cannot() {
+    let init = Found::of("dc570727/init", 1);
+    for text in [r#""FirstAuthority":"#, r#""PutUser":"#, r#""streams":true"#] {
+        assert!(init.entry_text.contains(text), "no entry of the node from `flotilla init` has {text}");
+    }
+
+    let expiry = Found::of("dc570727/expiry", 1);
+    assert!(expiry.entry_text.contains(r#""EvictIds":"#), "no entry evicts transactional ids");
+    assert!(expiry.row_text.contains(r#""evicted_ids":"#), "no snapshot counts evicted ids");
+    assert!(expiry.expires_producers, "no entry expires producers");
 }

@@ -10,7 +10,7 @@ use crate::suite;
 use crate::support::{MOMENT, Pool, drain, numbers, soon, text};
 
 /// Each release that has a folder of the library in tests/baseline, with the folder's format.
-const RELEASES: [(&str, u32); 2] = [("95145a06", 4), ("428b092b", 5)];
+const RELEASES: [(&str, u32); 3] = [("95145a06", 4), ("428b092b", 5), ("dc570727", 6)];
 const DECADE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,6 +69,9 @@ async fn folders_of_released_libraries_open_whole_and_keep_their_format() {
         let flotilla = Flotilla::open(&folder).await.unwrap();
         stored_jobs_go_on(&flotilla).await;
         stored_mails_go_on(&flotilla).await;
+        if format >= 6 {
+            stored_reports_go_on(&flotilla).await;
+        }
         flotilla.close().await.unwrap();
 
         // The program can still go back to that release.
@@ -106,6 +109,20 @@ async fn stored_mails_go_on(flotilla: &Flotilla) {
     mails.publish("new").await.unwrap();
     assert_eq!(text(&pool.next().await), if is_remembered { "new" } else { "repeated" });
     pool.stop().await;
+}
+
+/// The stored report is in a compressed entry. It has no id, so the same text is not a duplicate.
+async fn stored_reports_go_on(flotilla: &Flotilla) {
+    let report = "a line of a report\n".repeat(100);
+    let reports = flotilla.queue("reports").dedup(DECADE).await.unwrap();
+    reports.publish(report.clone()).await.unwrap();
+    reports.publish("new").await.unwrap();
+
+    let mut pool = Pool::accepting(reports.workers(1));
+    for payload in [report.as_str(), report.as_str(), "new"] {
+        assert_eq!(text(&pool.next().await), payload);
+    }
+    assert!(pool.stop().await.is_empty());
 }
 
 #[tokio::test]
