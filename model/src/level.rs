@@ -18,13 +18,15 @@ pub enum Level {
     V4 = 4,
     /// Transactions, share groups, Redis strings, TTLs, quotas and the archive.
     V5 = 5,
-    /// Compressed entries and disk quotas. Not released: new commands need this level.
+    /// Compressed entries and disk quotas.
     V6 = 6,
+    /// Not released: new commands need this level.
+    V7 = 7,
 }
 
 impl Level {
     /// The highest level that this build reads.
-    pub const NEWEST: Level = Level::V6;
+    pub const NEWEST: Level = Level::V7;
 
     /// The value of `storage.version`.
     pub const fn number(self) -> i16 {

@@ -219,11 +219,6 @@ pub fn status(request: &Request) -> Markup {
         @for node in image.nodes.keys().copied() {
             @if !request.rooms.is_alive(node) {
                 p.notice.bad { b { "Node " (node) " is unreachable." } " Its statistics are not included." (others) }
-            } @else if request.rooms.monitor.is_too_old(node) {
-                p.notice.warn {
-                    b { "Node " (node) " runs an older version." }
-                    " Upgrade the node to see the records, sizes and charts of the partitions that it leads."
-                }
             }
         }
     }

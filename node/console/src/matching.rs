@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use node_core::base::AskError;
-use node_core::log::{LabelledRecord, RawField, RawRecord, RecordFilter, Search, SearchError};
+use node_core::log::{LabelledRecord, RawField, RawRecord, RecordFilter, Search};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
@@ -22,8 +21,6 @@ pub struct Matches {
     pub records: Vec<LabelledRecord>,
     /// The records that might have matched if their binary data could be decoded.
     pub unreadable: u64,
-    /// Whether a leader runs an older version, so that its records were neither decoded nor counted.
-    pub has_old_leader: bool,
 }
 
 /// Advances `search` for a short time, or until it has found `count` records.
@@ -42,15 +39,7 @@ pub async fn find(
 
     let until = Instant::now() + STEP_INTERVAL;
     while !search.is_complete() && found.records.len() < count && Instant::now() < until {
-        let mut scanned = match search.candidates(log).await {
-            Err(SearchError::Leader(AskError::OlderBuild(_))) => {
-                let records = log.search(search, count - found.records.len()).await?;
-                found.records.extend(records);
-                found.has_old_leader = true;
-                break;
-            }
-            other => other?,
-        };
+        let mut scanned = search.candidates(log).await?;
 
         let received = Instant::now();
         let mut resumed = received;

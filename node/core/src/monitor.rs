@@ -33,7 +33,6 @@ mod transactions;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use model::NodeId;
 use parking_lot::Mutex;
 
 use crate::archive::Archiver;
@@ -41,7 +40,6 @@ use crate::base::Base;
 use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::queues::Queues;
-use crate::seams::formats::NODE_STATE;
 
 pub use crate::rpc::limits::LimitUsage;
 pub use crate::rpc::tools::{ChartTarget, Point, Span};
@@ -87,12 +85,5 @@ impl Monitor {
             last_jetstream: Arc::default(),
             last_limits: Arc::default(),
         }
-    }
-
-    /// Whether `node` runs a build that reports no records, log states or history.
-    pub fn is_too_old(&self, node: NodeId) -> bool {
-        let store = self.image().nodes.get(&node).map(|registered| registered.store);
-        let formats = store.and_then(|store| self.peers.directory().formats_of(node, store));
-        formats.is_some_and(|formats| formats.newest < NODE_STATE)
     }
 }

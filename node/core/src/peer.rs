@@ -54,7 +54,6 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::rpc::questions::Question;
-use crate::seams::formats::{BASELINE, V19};
 use crate::seams::{Net, Stop};
 use crate::tasks::Tasks;
 use connector::Connector;
@@ -245,7 +244,7 @@ impl Peers {
         links.get(&node).and_then(|pair| pair.queue.get()).is_some_and(Link::is_receiving)
     }
 
-    /// Sends a batch of interests and messages to `to`, whose format must have that lane.
+    /// Sends a batch of interests and messages to `to`.
     pub fn subjects(&self, to: NodeId, head: Bytes, part: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
         let request =
             Frame { kind: Kind::Request, service: Service::Subjects, id: 0, group: 0, head, body: vec![part] };
@@ -254,8 +253,8 @@ impl Peers {
         Box::pin(async move { answer.await.map(|frame| frame.head) })
     }
 
-    /// Sends a probe to `to`, whose format must be at least 19, and returns the result of its [`Services::probe`]. The
-    /// first call opens the connection, and probes fail as unreachable until that is up.
+    /// Sends a probe to `to`, and returns the result of its [`Services::probe`]. The first call opens the connection,
+    /// and probes fail as unreachable until that is up.
     pub(crate) fn probe(&self, to: NodeId) -> BoxFuture<'static, Result<Bytes, Failure>> {
         let body = vec![Bytes::from_static(&PROBE_PADDING)];
         let request = Frame { kind: Kind::Request, service: Service::Probe, id: 0, group: 0, head: Bytes::new(), body };
@@ -276,7 +275,7 @@ impl Peers {
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let (mut stream, other) = self.connector.connect(address, hello::Lane::Bootstrap, None).await?;
         let mine = stream.local_addr().ip();
-        let head = request.encode(self.directory().format_with(&other));
+        let head = request.encode();
         let ask = Frame { kind: Kind::Request, service: Service::Bootstrap, id: 1, group: 0, head, body: Vec::new() };
         let mut slices = Slices::default();
         slices.push(ask.encode());
@@ -295,7 +294,7 @@ impl Peers {
 
 impl raft::Transport for Peers {
     fn accepts_compressed(&self, node: NodeId) -> bool {
-        self.format(node).is_some_and(|format| format >= V19)
+        self.format(node).is_some()
     }
 
     fn call(
@@ -309,7 +308,6 @@ impl raft::Transport for Peers {
         let link = match lane {
             Lane::Append => &pair.append,
             Lane::Control => &pair.control,
-            Lane::Snapshot if pair.append.format() == BASELINE => &pair.append,
             Lane::Snapshot => pair.snapshot.get_or_init(|| self.link(to, hello::Lane::Snapshot)),
         };
         let answer = link.request(Frame {

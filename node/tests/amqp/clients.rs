@@ -12,7 +12,7 @@ use wire::amqp::method::{Method, connection};
 
 use crate::amqp::frames::{Frames, listening};
 use crate::amqp::management::{GUEST, get, raw, send};
-use crate::support::node::{Node, start_three_of, start_with_doors, until};
+use crate::support::node::{Node, start_three_with_extras, start_with_doors, until};
 
 /// Only catches hangs.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,11 +20,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const METADATA: &[u8] = b"\0\0\0\x12\0\x03\0\x01\0\0\0\x01\0\x04till\0\0\0\0";
 const ALL: &str = "/v1/connections?all=true";
 
-async fn start(formats: Formats) -> Vec<Node> {
+async fn start() -> Vec<Node> {
     let mut extras = Extras::default();
     extras.redis.bind = Some(([127, 0, 0, 1], 0).into());
     extras.nats.bind = Some(([127, 0, 0, 1], 0).into());
-    start_three_of(formats, &extras, listening).await
+    start_three_with_extras(&extras, listening).await
 }
 
 async fn greet(address: SocketAddr, greeting: &[u8]) -> TcpStream {
@@ -61,7 +61,7 @@ async fn assert_amqp_is_closed(node: &Node, row: &Value, mut client: Frames) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_connections_of_every_door_are_listed_and_closed_through_another_node() {
-    let nodes = start(Formats::OURS).await;
+    let nodes = start().await;
     let here = &nodes[0];
     let there = &nodes[1];
     let amqp = Frames::channel(there).await;
@@ -126,20 +126,6 @@ async fn a_throttled_client_shows_in_the_list_the_console_and_the_metrics() {
         rest.lines().next()?.parse::<f64>().ok().filter(|seconds| *seconds > 0.0)
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_peer_format_17_answers_for_its_amqp_clients() {
-    let nodes = start(Formats::RELEASE_0_2).await;
-    let amqp = Frames::channel(&nodes[1]).await;
-    let row = listed(&nodes[0], |row| row["protocol"] == "amqp").await;
-    assert_eq!(row["traffic"], Value::Null);
-
-    let (_, head, _) = raw(&nodes[0], &format!("GET {ALL}"), GUEST, "").await;
-    assert!(head.contains("node 2 runs an older version, and lists only its AMQP clients"), "{head}");
-    let (_, head, _) = raw(&nodes[0], "GET /v1/connections", GUEST, "").await;
-    assert!(!head.contains("older"), "{head}");
-    assert_amqp_is_closed(&nodes[0], &row, amqp).await;
 }
 
 #[tokio::test]

@@ -97,7 +97,7 @@ async fn limits_are_imported_after_the_queues_and_exported() {
 async fn a_user_s_limits_are_ignored_at_level_4_and_never_in_silence_above() {
     const ROOT: &str = "Authorization: Basic cm9vdDp0aGUtcGFzc3dvcmQ=\r\n";
     let limits = json!({ "max-channels": 4 });
-    for (formats, status) in [(Formats::RELEASE_0_2, 201), (Formats::PREVIOUS, 400), (Formats::OURS, 400)] {
+    for (formats, status) in [(Formats::RELEASE_0_2, 201), (Formats::RELEASE_0_3, 400), (Formats::OURS, 400)] {
         let node = start_with_doors(formats).await;
         let (cluster, owner) = (&node.rooms().cluster, Caller::owner());
         let password = Some(passwords::keys_of("the-password").await.unwrap());

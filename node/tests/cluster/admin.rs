@@ -2,7 +2,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::cluster::world::{World, ready, topic};
+use crate::cluster::world::{World, ready};
 use model::PartitionIndex;
 use model::assign::TopicPartition;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
@@ -49,53 +49,14 @@ async fn requests_are_measured_by_page_and_strange_ones_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_console_says_what_a_node_of_an_older_build_cannot_tell() {
-    let mut world = World::new(3, 3);
-    world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
-    let nodes = world.found().await;
-    topic(&nodes.iter().map(|node| node.rooms()).collect::<Vec<_>>(), "mixed", 3, 1).await;
-    let admin = nodes[0].addresses().admin;
-    let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
-    loop {
-        let mut pages = String::new();
-        for partition in 0..3 {
-            pages += &fetch(admin, &format!("/console/records?topic=mixed&from=0&partition={partition}")).await.2;
-        }
-        let words = ["The search is complete.", "that does not support this request", "Node 3 runs an older version."];
-        if words.map(|words| pages.matches(words).count()) == [2, 1, 3] {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < until, "{pages}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_search_says_that_it_cannot_decode_the_records_of_an_older_leader() {
+async fn nodes_report_their_state_and_their_formats() {
     let mut world = World::new(3, 3);
     world.formats.insert(3, Formats::PREVIOUS);
-    let nodes = world.found().await;
-    topic(&nodes.iter().map(|node| node.rooms()).collect::<Vec<_>>(), "mixed", 3, 1).await;
-    let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
-    loop {
-        let page = fetch(nodes[0].addresses().admin, "/console/records?topic=mixed&value=x").await.2;
-        if page.contains("Binary values were not decoded") && page.contains("The search is complete.") {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < until, "{page}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nodes_report_their_state_and_older_builds_are_not_asked() {
-    let mut world = World::new(3, 3);
-    world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
     let nodes = world.found().await;
     let until = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
     let all = loop {
         let all: Value = serde_json::from_str(&fetch(nodes[0].addresses().admin, "/v1/nodes").await.2).unwrap();
-        if all[1]["state"].is_object() && all[2]["alive"] == true {
+        if all[1]["state"].is_object() && all[2]["state"].is_object() {
             break all;
         }
         assert!(tokio::time::Instant::now() < until, "{all}");
@@ -103,7 +64,7 @@ async fn nodes_report_their_state_and_older_builds_are_not_asked() {
     };
     assert_eq!(all[1]["state"]["version"], env!("CARGO_PKG_VERSION"));
     assert!(all[1]["state"]["memory_bytes"].as_u64() > Some(1 << 20), "{all}");
-    assert!(all[2]["state"].is_null() && all[2]["formats"]["newest"] == 15, "{all}");
+    assert!(all[1]["formats"]["newest"] == 20 && all[2]["formats"]["newest"] == 19, "{all}");
 }
 
 /// Sends a request and gives status, media type and body.

@@ -38,7 +38,7 @@ async fn stored_codec(rooms: &Rooms, disk: &SimDisk, name: &str, compression_typ
 #[tokio::test(flavor = "multi_thread")]
 async fn the_compression_type_takes_effect_when_the_upgrade_is_finalized() {
     let mut world = World::new(1, 1);
-    world.formats.insert(1, Formats::PREVIOUS);
+    world.formats.insert(1, Formats::RELEASE_0_3);
     let old = world.found().await.remove(0);
     eventually("level 5", || old.rooms().image().feature(STORAGE_VERSION) == 5).await;
     old.stop().await;

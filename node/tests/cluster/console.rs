@@ -1,12 +1,11 @@
 //! The console without a browser: the status of each kind of failure, and forms that read like the command line.
-use node::seams::formats::Formats;
 use serde_json::json;
 
 use crate::cluster::admin::fetch;
 use crate::cluster::inspecting::with_records;
 use crate::cluster::sending::confirm;
 use crate::cluster::v1::{V1, column};
-use crate::cluster::world::{World, append, topic};
+use crate::cluster::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_fails_with_the_status_of_its_cause() {
@@ -88,22 +87,4 @@ async fn the_rooms_know_every_key_that_a_form_offers() {
             assert_eq!(is_unknown, [false; 4], "{key}: {plan}");
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_record_on_a_node_of_peer_format_16_is_shown_as_text() {
-    let mut world = World::new(3, 3);
-    world.formats.insert(3, Formats::RELEASE_0_1);
-    let nodes = world.found().await;
-    let rooms: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
-
-    let mut pages = String::new();
-    for partition in topic(&rooms, "t", 3, 1).await {
-        append(&rooms, partition, "the body").await;
-        let number = partition.index.0;
-        V1::of(&nodes[0]).await.get(&format!("/v1/topics/t/partitions/{number}/records/0")).await;
-        pages += &fetch(nodes[0].addresses().admin, &format!("/console/record?topic=t&partition={number}")).await.2;
-    }
-    let counts = ["<code>the body<", ">Download<", "as text only: node 3"].map(|text| pages.matches(text).count());
-    assert_eq!(counts, [3, 2, 1], "{pages}");
 }

@@ -194,10 +194,10 @@ async fn a_controller_with_entries_that_its_leader_lacks_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn equal_replicas_are_not_named_before_during_or_after_an_upgrade() {
     let mut world = World::new(3, 3);
-    world.formats.insert(3, Formats::RELEASE_0_1);
+    world.formats.insert(3, Formats { storage: 3, ..Formats::PREVIOUS });
     let (mut nodes, _) = marked_cluster(&world).await;
     let groups = groups(nodes[0].rooms());
-    compare(nodes[0].rooms(), groups).await;
+    compare(nodes[0].rooms(), 3 * groups).await;
 
     nodes.pop().unwrap().stop().await;
     world.formats.clear();

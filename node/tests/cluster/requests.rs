@@ -3,7 +3,7 @@ use model::{GroupId, NodeId};
 use node::base::AskError;
 use node::peer::refusal::RemoteError;
 use node::rpc::requests::{Quorum, Sizes, State};
-use node::seams::formats::Formats;
+use node::seams::formats::{Formats, HELLO};
 
 use crate::cluster::world::{World, eventually};
 
@@ -23,7 +23,9 @@ async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_build_differs_from_a_node_that_is_down() {
     let mut world = World::new(3, 3);
-    world.formats.insert(3, Formats { newest: 15, ..Formats::OURS });
+    // The previous release supports every request, so the nodes negotiate a format that lacks one.
+    let formats = Formats { oldest: HELLO, ..Formats::OURS };
+    world.formats.extend([(1, formats), (2, formats), (3, Formats { newest: HELLO, ..formats })]);
     let mut nodes = world.found().await;
     let older = nodes.remove(2);
     let rooms = nodes[0].rooms();

@@ -159,7 +159,7 @@ fn is_answered(client: &mut Nats, subject: &str, body: &Value) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete_it() {
-    for (formats, is_lenient) in [(Formats::RELEASE_0_2, true), (Formats::PREVIOUS, false), (Formats::OURS, false)] {
+    for (formats, is_lenient) in [(Formats::RELEASE_0_2, true), (Formats::RELEASE_0_3, false), (Formats::OURS, false)] {
         let node = closed(formats).await;
         secure(&node, SecurityChange::AddAcl(acl(Operation::All, Kind::Topic, "orders"))).await;
         secure(&node, SecurityChange::AddAcl(acl(Operation::Read, Kind::Group, ANY))).await;

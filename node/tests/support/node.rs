@@ -111,18 +111,13 @@ pub async fn start_three_with(change: impl Fn(&mut Config)) -> Vec<Node> {
 
 /// Like [`start_three_with`], with further listeners.
 pub async fn start_three_with_extras(extras: &Extras, change: impl Fn(&mut Config)) -> Vec<Node> {
-    start_three_of(Formats::OURS, extras, change).await
-}
-
-/// Like [`start_three_with_extras`], of a build with these formats.
-pub async fn start_three_of(formats: Formats, extras: &Extras, change: impl Fn(&mut Config)) -> Vec<Node> {
     let peers: Vec<SocketAddr> = (0..3).map(|_| super::free_address()).collect();
     let starts = (1..).zip(&peers).map(|(node_id, peer)| {
         let seeds = peers.iter().map(ToString::to_string).collect();
         let mut config = Config { node_id, seeds, bootstrap_expect: 3, ..config() };
         config.listeners.peer.bind = *peer;
         change(&mut config);
-        launch(SimDisk::new(7), config, extras.clone(), formats)
+        launch(SimDisk::new(7), config, extras.clone(), Formats::OURS)
     });
     futures::future::join_all(starts).await
 }

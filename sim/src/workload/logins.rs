@@ -8,7 +8,6 @@ use node_core::access::AccessError;
 use node_core::config::{Raft, Secret};
 use node_core::peer::directory::Directory;
 use node_core::peer::hello::{self, Lane};
-use node_core::seams::formats::HELLO;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
@@ -112,6 +111,6 @@ async fn say_hello(node: u32, secret: &str, accepted: &str) -> anyhow::Result<()
 
     let socket = TcpStream::connect((host(node).as_str(), PEER_PORT)).await?;
     let (local, peer) = (socket.local_addr()?, socket.peer_addr()?);
-    hello::call(&mut kernel::stream(socket, local, peer), &directory, Lane::Bootstrap, None, HELLO).await?;
+    hello::call(&mut kernel::stream(socket, local, peer), &directory, Lane::Bootstrap, None).await?;
     Ok(())
 }

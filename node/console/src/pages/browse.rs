@@ -114,19 +114,16 @@ async fn step(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Mar
     let total = before + rows.len();
     let is_full = rows.len() == wanted;
     let unreadable = request.number::<u64>("unreadable")?.unwrap_or(0).saturating_add(found.unreadable);
-    let old_leader = if found.has_old_leader { "1" } else { request.text("old-leader") };
 
     let end = html! {
         span { (counted(total as u64, "record")) " found. " }
         @if unreadable > 0 { span { (counted(unreadable, "binary value")) " could not be decoded. " } }
-        @if !old_leader.is_empty() { span { "Binary values were not decoded on nodes that run an older version. " } }
         (incomplete(decoder.schema_problem.as_deref()))
         @if let Some(token) = search.resume_token() {
             @let next = request.with(&[
                 ("resume", &token),
                 ("found", &total.to_string()),
                 ("unreadable", &unreadable.to_string()),
-                ("old-leader", old_leader),
             ]);
             progress aria-label="Search progress" value=(format!("{:.3}", search.progress())) max="1" {}
             button #more hx-get=(next) hx-trigger=(if is_full { "click" } else { "load, click" }) hx-sync="this:drop"

@@ -170,7 +170,7 @@ fn entry_card(form: EntryForm, entry: Option<&EntryReport>) -> Markup {
     card(title, fields(&all))
 }
 
-/// `value` is the start of the body; a leader of an older build does not give it.
+/// `value` is the start of the body, or `None` if the leader did not return it.
 fn body_card(topic: &Topic, record: &RecordView, value: Option<&[u8]>, decoded: &Outcome, wanted: &str) -> Markup {
     let title = format!("Body, {}", bytes(record.value_bytes));
     let (Some(text), Some(value)) = (&record.value, value) else {

@@ -7,7 +7,7 @@ use model::NodeId;
 
 use super::connections::ClientScope;
 use super::{Cluster, ClusterAdmin};
-use crate::base::{AskError, Gathered};
+use crate::base::Gathered;
 use crate::rpc::clients::{ClientReport, ConnectionReport};
 use crate::rpc::requests;
 
@@ -22,8 +22,7 @@ impl ClusterAdmin {
     pub async fn close_client(&self, name: &str) -> bool {
         const WHY: &str = "closed by an operator";
         let request = requests::CloseClient { name: name.to_owned(), why: WHY.to_owned() };
-        // An older node knows only the request for AMQP.
-        self.ask_all(request).await.contains(&true) || self.close_connection(name, WHY).await
+        self.ask_all(request).await.contains(&true)
     }
 }
 
@@ -41,26 +40,16 @@ impl Cluster {
 
         let mut rows: Vec<ClientReport> = Vec::new();
         let mut answered = BTreeSet::new();
-        let mut lacks = Vec::new();
         for (node, answer) in nodes.into_iter().zip(answers) {
-            match answer {
-                Ok(clients) => rows.extend(clients),
-                Err(AskError::OlderBuild(_)) => {
-                    let Ok(connections) = self.ask(node, requests::Connections {}).await else { continue };
-                    rows.extend(connections.into_iter().map(ClientReport::of_older_node));
-                    if scope == ClientScope::All {
-                        lacks.push(format!("node {node} runs an older version, and lists only its AMQP clients"));
-                    }
-                }
-                Err(_) => continue,
-            }
+            let Ok(clients) = answer else { continue };
+            rows.extend(clients);
             answered.insert(node);
         }
-        lacks.extend(self.lacking_clients(|node| answered.contains(&node)));
+        let lacks = self.lacking_clients(|node| answered.contains(&node));
 
         rows.retain(|client| scope.has(client));
         rows.sort_by(|one, other| one.connection.name.cmp(&other.connection.name));
-        Gathered { rows, lacks: (!lacks.is_empty()).then(|| lacks.join("; ")) }
+        Gathered { rows, lacks }
     }
 
     /// The AMQP connections of all nodes that answer, by name.

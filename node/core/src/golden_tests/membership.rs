@@ -1,4 +1,4 @@
-//! Heartbeats, and the requests of nodes that found or join a cluster, in every peer format.
+//! Heartbeats, and the requests of nodes that found or join a cluster.
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
@@ -11,17 +11,17 @@ use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Heart
 use crate::router::Led;
 use crate::seams::formats::{BASELINE, HELLO, NODE_STATE};
 
-/// A message that has a form for each peer format.
+/// A message with its own version byte.
 trait Message: Debug + PartialEq + Sized {
-    fn encode(&self, format: u16) -> Bytes;
+    fn encode(&self) -> Bytes;
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 }
 
 macro_rules! messages {
     ($($name:ident),+) => {
         $(impl Message for $name {
-            fn encode(&self, format: u16) -> Bytes {
-                $name::encode(self, format)
+            fn encode(&self) -> Bytes {
+                $name::encode(self)
             }
             fn decode(bytes: &[u8]) -> io::Result<Self> {
                 $name::decode(bytes)
@@ -32,50 +32,64 @@ macro_rules! messages {
 
 messages!(Heartbeat, BootstrapRequest, BootstrapResponse);
 
-fn pin<M: Message>((golden, format): (&mut Golden, u16), name: &str, message: &M) {
-    golden.value(&label(name), message, |message| message.encode(format).to_vec(), M::decode);
+fn pin<M: Message>(golden: &mut Golden, name: &str, message: &M) {
+    golden.value(&label(name), message, |message| message.encode().to_vec(), M::decode);
 }
 
-/// The storage level in the samples. Peer format 14 does not carry one, and decodes as level 1.
-fn storage(format: u16) -> i16 {
-    if format == BASELINE { 1 } else { 300 }
-}
+/// The storage level in the samples.
+const STORAGE: i16 = 300;
 
-fn founding(format: u16) -> Founding {
+fn founding() -> Founding {
     let founders = vec![member(1), member(2), member(3)];
-    Founding { cluster: "flotilla-test".to_owned(), founders, storage: storage(format) }
+    Founding { cluster: "flotilla-test".to_owned(), founders, storage: STORAGE }
+}
+
+fn heartbeat_samples(wall_ms: Option<i64>) -> [(&'static str, Heartbeat); 2] {
+    let led = |term, behind: &[u32]| Led { term, behind: behind.iter().copied().map(NodeId).collect() };
+    let all = Heartbeat {
+        boot: u64::MAX / 3,
+        hears: Some(77),
+        image_version: 300,
+        synced: 1 << 40,
+        disk_ok: true,
+        stopping: true,
+        leads: Some(vec![(GroupId::CONTROLLER, led(7, &[])), (GroupId(1024), led(70_000, &[2, 3]))]),
+        wall_ms,
+    };
+    let least = Heartbeat { hears: None, disk_ok: false, stopping: false, leads: None, ..all };
+    [("Heartbeat", all), ("Heartbeat without lists", least)]
 }
 
 #[test]
 fn heartbeats() {
-    for format in [BASELINE, HELLO, NODE_STATE] {
+    for format in [HELLO, NODE_STATE] {
         check(&format!("{format}/heartbeats"), |golden| {
-            let led = |term, behind: &[u32]| Led { term, behind: behind.iter().copied().map(NodeId).collect() };
-            let all = Heartbeat {
-                boot: u64::MAX / 3,
-                hears: Some(77),
-                image_version: 300,
-                synced: 1 << 40,
-                disk_ok: true,
-                stopping: true,
-                leads: Some(vec![(GroupId::CONTROLLER, led(7, &[])), (GroupId(1024), led(70_000, &[2, 3]))]),
-                wall_ms: (format != BASELINE).then_some(1_700_000_000_000),
-            };
-            pin((&mut *golden, format), "Heartbeat", &all);
-            let least = Heartbeat { hears: None, disk_ok: false, stopping: false, leads: None, ..all };
-            pin((&mut *golden, format), "Heartbeat without lists", &least);
+            for (name, heartbeat) in heartbeat_samples(Some(1_700_000_000_000)) {
+                pin(golden, name, &heartbeat);
+            }
             super::pin(golden, "Led", &Led { term: 0, behind: BTreeSet::new() });
         });
     }
 }
 
 #[test]
+fn heartbeats_of_format_14_are_decoded() {
+    check(&format!("{BASELINE}/heartbeats"), |golden| {
+        for (name, heartbeat) in heartbeat_samples(None) {
+            assert_eq!(Heartbeat::decode(&golden.read(name)).unwrap(), heartbeat);
+        }
+        super::pin(golden, "Led", &Led { term: 0, behind: BTreeSet::new() });
+    });
+}
+
+/// `14/visits` is only a record of that format: the handshake rejects its sender before any request.
+#[test]
 fn bootstrap_requests() {
-    for format in [BASELINE, HELLO, NODE_STATE] {
+    for format in [HELLO, NODE_STATE] {
         check(&format!("{format}/visits"), |golden| {
-            variants!((&mut *golden, format), BootstrapRequest {
+            variants!(&mut *golden, BootstrapRequest {
                 Probe: BootstrapRequest::Probe;
-                Found: BootstrapRequest::Found(founding(format));
+                Found: BootstrapRequest::Found(founding());
                 Join: BootstrapRequest::Join(Joining { me: member(4), registration: vec![1, 1, 255] });
             });
             let seen = Seen {
@@ -83,13 +97,13 @@ fn bootstrap_requests() {
                 cluster: Some("flotilla-test".to_owned()),
                 expect: 3,
                 sees: vec![NodeId(1), NodeId(2)],
-                founding: Some(founding(format)),
-                storage: storage(format),
+                founding: Some(founding()),
+                storage: STORAGE,
             };
             let alone = Seen { cluster: None, sees: Vec::new(), founding: None, ..seen.clone() };
             let replica = ReplicaId::new(NodeId(4), 2);
             let joined = Joined { cluster: "flotilla-test".to_owned(), replica, members: vec![member(1), member(4)] };
-            variants!((&mut *golden, format), BootstrapResponse {
+            variants!(&mut *golden, BootstrapResponse {
                 Seen: BootstrapResponse::Seen(seen), BootstrapResponse::Seen(alone);
                 Founded: BootstrapResponse::Founded;
                 Joined: BootstrapResponse::Joined(joined);

@@ -12,7 +12,6 @@ use super::read::{bounds, bytes_of, read_within};
 use super::{Log, ReadRequest, ReadResult};
 use crate::base::{Error, PartitionRef, epoch_of};
 use crate::router::LocalPartition;
-use crate::seams::formats::V19;
 
 /// This node's logs, as a consumer in one rack reads them.
 pub struct RackReader<'a> {
@@ -41,7 +40,7 @@ impl<'a> RackReader<'a> {
         let is_candidate = |voter: &ReplicaId| {
             let node = voter.node();
             image.nodes.get(&node).is_some_and(|known| known.rack.as_deref() == Some(self.rack))
-                && self.log.peers.format(node).is_some_and(|format| format >= V19)
+                && self.log.peers.is_connected(node)
                 && self.is_fit(&local, node)
                 && self.has_link_to(node)
                 && local.raft().is_caught_up(*voter) == Ok(true)

@@ -193,14 +193,7 @@ impl Log {
     }
 
     pub(super) async fn request_scan(&self, scan: Scan) -> Result<Scanned<LabelledRecord>, AskError> {
-        match self.ask_leader(scan.log, requests::LabelledScan { scan: scan.clone() }).await {
-            // No transaction begins while a node runs an older build.
-            Err(AskError::OlderBuild(_)) => {
-                let scanned = self.ask_leader(scan.log, requests::Scan { scan }).await?;
-                Ok(scanned.map(|view| LabelledRecord { view, transaction: None }))
-            }
-            answered => answered,
-        }
+        self.ask_leader(scan.log, requests::LabelledScan { scan }).await
     }
 
     /// One step of a search, in a log that this node leads.

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use super::opening::{Hello, Lane};
 use crate::config::{self, Secret};
-use crate::seams::formats::{BASELINE, Formats};
+use crate::seams::formats::{Formats, OLDEST_RELEASE};
 
 /// Why a node's connection is refused. Operators of both nodes read the text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -28,15 +28,17 @@ pub enum PeerRejection {
     /// The node's data folder is refused permanently.
     #[error("{0}")]
     OldCopy(String),
-    /// The node's data folder is an old copy that has taken writes of its own, so it is not marked as unusable. Since
-    /// peer format 17.
+    /// The node's data folder is an old copy that has taken writes of its own, so it is not marked as unusable.
     #[error("{0}")]
     Forked(String),
 }
 
 /// Why a node is not accepted as a member. The node receives the text in a [`PeerRejection::Stranger`].
 #[derive(Debug, thiserror::Error)]
-enum MembershipError {
+pub(super) enum MembershipError {
+    #[error("node {} supports peer formats {} to {}, but node {} supports {} to {}: {}",
+        .node, .theirs.oldest, .theirs.newest, .local, .ours.oldest, .ours.newest, upgrade_advice())]
+    ReleaseTooOld { node: NodeId, theirs: Formats, local: NodeId, ours: Formats },
     #[error("node {} supports peer formats {} to {}, but node {} supports {} to {}: upgrade to an intermediate \
          version first",
         .node, .theirs.oldest, .theirs.newest, .local, .ours.oldest, .ours.newest)]
@@ -59,6 +61,14 @@ enum MembershipError {
     OtherStore { node: NodeId, store: StoreId, presented: StoreId },
     #[error("node {node} is not registered in this cluster yet")]
     NotRegistered { node: NodeId },
+}
+
+/// What the operator must do about a node that supports no peer format of this build.
+pub(super) fn upgrade_advice() -> String {
+    format!(
+        "a rolling upgrade must start from Flotilla {OLDEST_RELEASE}; upgrade every node to {OLDEST_RELEASE} first, \
+         one release at a time, or stop all nodes and upgrade them together"
+    )
 }
 
 /// A member of the cluster.
@@ -197,8 +207,19 @@ impl Directory {
     }
 
     /// The peer format of a connection with the sender of `hello`.
-    pub(super) fn format_with(&self, hello: &Hello) -> u16 {
-        self.formats.common(hello.formats).unwrap_or(BASELINE)
+    ///
+    /// # Errors
+    /// The two builds have no peer format in common.
+    pub(super) fn format_with(&self, hello: &Hello) -> Result<u16, MembershipError> {
+        let Hello { node, formats: theirs, .. } = *hello;
+        let ours = self.formats;
+        match ours.common(theirs) {
+            Some(format) => Ok(format),
+            None if theirs.newest < ours.oldest => {
+                Err(MembershipError::ReleaseTooOld { node, theirs, local: self.node(), ours })
+            }
+            None => Err(MembershipError::NoCommonFormat { node, theirs, local: self.node(), ours }),
+        }
     }
 
     /// The highest level of `storage.version` that a member knows; `None` while it has not said hello since this node
@@ -215,12 +236,6 @@ impl Directory {
         let known = self.known.read();
         let entry = known.members.get(&node).filter(|entry| entry.member.store == store)?;
         entry.formats
-    }
-
-    /// Whether the last hello of `node` came from a build without peer format `format`.
-    pub(super) fn lacks_format(&self, node: NodeId, format: u16) -> bool {
-        let formats = self.known.read().members.get(&node).and_then(|entry| entry.formats);
-        formats.is_some_and(|formats| formats.newest < format)
     }
 
     /// The level of `storage.version` that is in force.
@@ -322,13 +337,10 @@ impl Directory {
         let Some(entry) = members.get_mut(&node).filter(|entry| entry.member.store == store) else { return };
 
         entry.synced = entry.synced.max(synced);
-        // A newer build also sends hellos in format 14, to probe for an upgrade. Such a hello must not lower its
-        // formats.
-        let restarted = entry.boot != boot;
-        let known = entry.formats.filter(|known| !restarted && known.newest > hello.formats.newest);
-        (entry.boot, entry.formats) = (boot, known.or(Some(hello.formats)));
+        entry.boot = boot;
+        entry.formats = Some(hello.formats);
 
-        // An older build records no start, so its run would later seem lost.
+        // Without a recorded start, the run would later seem lost.
         if !starts.is_empty() && runs.get(&node).is_none_or(|run| run.boot != boot) {
             runs.insert(node, Run { store, boot, synced });
             self.new_run.notify_one();
@@ -419,7 +431,7 @@ impl Directory {
     }
 
     /// Checks whether the sender of `hello` may use the connection, and records its hello if so. `starts` are those on
-    /// its folder; a node below peer format 17 tells none.
+    /// its folder.
     ///
     /// # Errors
     /// See [`PeerRejection`].
@@ -454,10 +466,7 @@ impl Directory {
     }
 
     fn belongs(&self, known: &Known, hello: &Hello) -> Result<(), MembershipError> {
-        if self.formats.common(hello.formats).is_none() {
-            let (theirs, ours) = (hello.formats, self.formats);
-            return Err(MembershipError::NoCommonFormat { node: hello.node, theirs, local: self.me.0, ours });
-        }
+        self.format_with(hello)?;
         let level = self.storage();
         if level > hello.formats.storage {
             return Err(too_old(hello, level));

@@ -56,9 +56,9 @@ pub enum Service {
     Queue,
     /// Interests in subjects, and their messages.
     Subjects,
-    /// A padded request for the node's verdict on itself. Since peer format 19.
+    /// A padded request for the node's verdict on itself.
     Probe,
-    /// Stands for the request with the same id on the lane's bulk connection. Since peer format 19.
+    /// Stands for the request with the same id on the lane's bulk connection.
     Placeholder,
 }
 

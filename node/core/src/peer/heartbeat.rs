@@ -16,7 +16,6 @@ use super::frame::{Frame, Kind, Service};
 use super::messages::{Heartbeat, Outlook};
 use super::round_trips::ping;
 use crate::router::{Leads, Router};
-use crate::seams::formats::NAMED;
 
 /// The list is repeated after this many heartbeats, in case one was lost.
 const REPEAT_BEATS: u64 = 20;
@@ -90,9 +89,8 @@ impl Peers {
             *last_sent = LastSent { generation, leads: leads.clone() };
         }
 
-        let format = pair.control.format();
-        let head = beat.encode(format);
-        let body = if format >= NAMED { vec![outlook.clone()] } else { Vec::new() };
+        let head = beat.encode();
+        let body = vec![outlook.clone()];
         pair.control.notify(Frame { kind: Kind::Notice, service: Service::Heartbeat, id: 0, group: 0, head, body });
     }
 }

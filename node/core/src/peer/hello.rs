@@ -1,6 +1,10 @@
 //! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the
-//! verdict. From peer format 17, TLS begins before the caller's proof if the called node has a secret, and the starts
-//! on each side's folder follow that proof and a good verdict. A refusal carries its reason.
+//! verdict. TLS begins before the caller's proof if the called node has a secret, and the starts on each side's folder
+//! follow that proof and a good verdict. A refusal carries its reason.
+//!
+//! Two builds without a common peer format skip TLS and the starts, as every release does in that case, so that both
+//! can read the verdict, which is always a refusal.
+//!
 //! Invariant: a node without the cluster's secret learns nothing but a hello.
 use std::io;
 use std::time::Duration;
@@ -14,8 +18,7 @@ use storage::runs::Start;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::directory::{Directory, PeerRejection};
-use super::messages::format14::Opening14;
+use super::directory::{Directory, PeerRejection, upgrade_advice};
 use super::opening::Opening;
 use super::proof::{Proof, transcript};
 use crate::config::Secret;
@@ -32,27 +35,16 @@ const HELLO_BYTES_MAX: usize = 4096;
 /// The time limit of the whole handshake.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 
-/// The encoding of an [`Opening`] in one peer format.
-trait OpeningFormat: Clone + Serialize + DeserializeOwned + From<Opening> + Into<Opening> {
-    const FORMAT: u16;
-
+impl Opening {
     fn of(directory: &Directory, lane: Lane) -> Self {
-        Opening { hello: directory.hello(lane), nonce: rand::random() }.into()
+        Self { hello: directory.hello(lane), nonce: rand::random() }
     }
 }
 
-impl OpeningFormat for Opening {
-    const FORMAT: u16 = HELLO;
-}
-
-impl OpeningFormat for Opening14 {
-    const FORMAT: u16 = BASELINE;
-}
-
 /// The called side's opening and proof, or why it does not speak this format.
-type Answer<O> = Result<(O, Proof), FormatRejection>;
+type Answer = Result<(Opening, Proof), FormatRejection>;
 
-/// The called node's description of an [`OtherFormat`]. Every peer format encodes it as a plain string.
+/// Why the called node rejects the format of a hello. Every peer format encodes it as a plain string.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[serde(transparent)]
 #[error("{0}")]
@@ -79,33 +71,17 @@ enum ProofError {
 /// The other side says hello in another peer format.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the other node uses peer format {theirs}, but this node uses {ours}")]
-pub struct OtherFormat {
-    pub theirs: u16,
+struct OtherFormat {
+    theirs: u16,
     ours: u16,
 }
 
-impl OtherFormat {
-    /// The other side's format, if a format mismatch ended the connection.
-    pub fn of(error: &io::Error) -> Option<u16> {
-        error.get_ref().and_then(|error| error.downcast_ref::<Self>()).map(|other| other.theirs)
-    }
-}
-
-/// The caller's side of the handshake, in the given peer format. With `expected`, any other node is refused.
+/// The caller's side of the handshake. With `expected`, any other node is refused.
 ///
 /// # Errors
-/// The connection fails, [`OtherFormat`], or either side refuses.
-pub async fn call(
-    io: &mut Stream,
-    directory: &Directory,
-    lane: Lane,
-    expected: Option<NodeId>,
-    format: u16,
-) -> io::Result<Hello> {
-    let (other, starts) = match format {
-        BASELINE => in_time(introduce::<Opening14>(io, directory, lane)).await?,
-        _ => in_time(introduce::<Opening>(io, directory, lane)).await?,
-    };
+/// The connection fails, or either side refuses.
+pub async fn call(io: &mut Stream, directory: &Directory, lane: Lane, expected: Option<NodeId>) -> io::Result<Hello> {
+    let (other, starts) = in_time(introduce(io, directory, lane)).await?;
     if expected.is_some_and(|expected| expected != other.node) {
         return Err(refused(&format!(
             "this address belongs to node {}, not node {}",
@@ -118,34 +94,32 @@ pub async fn call(
     Ok(other)
 }
 
-async fn introduce<O: OpeningFormat>(
-    io: &mut Stream,
-    directory: &Directory,
-    lane: Lane,
-) -> io::Result<(Hello, Vec<Start>)> {
-    let mine = O::of(directory, lane);
-    write(io, O::FORMAT, &mine).await?;
-    let (theirs, proof) = read::<Answer<O>>(io, O::FORMAT).await?.map_err(|rejection| refused(&rejection.0))?;
+async fn introduce(io: &mut Stream, directory: &Directory, lane: Lane) -> io::Result<(Hello, Vec<Start>)> {
+    let mine = Opening::of(directory, lane);
+    write(io, HELLO, &mine).await?;
+    let (theirs, proof) = read::<Answer>(io, HELLO).await?.map_err(|rejection| refused(&rejection.0))?;
     let mut covered = transcript(&mine, &theirs);
     let their_secret =
         proven(directory, &proof, Side::Called, &covered).map_err(|error| refused(&error.to_string()))?;
 
-    let hello = Into::<Opening>::into(theirs).hello;
+    let hello = theirs.hello;
     if is_encrypted(directory, &hello, their_secret) {
         covered.extend(io.encrypt(Side::Caller).await?);
-        if !read::<Proof>(io, O::FORMAT).await?.holds(their_secret, Side::Called, &covered) {
+        if !read::<Proof>(io, HELLO).await?.holds(their_secret, Side::Called, &covered) {
             return Err(refused(RELAYED));
         }
     }
-    write(io, O::FORMAT, &Proof::of(directory.secret(), Side::Caller, &covered)).await?;
+    write(io, HELLO, &Proof::of(directory.secret(), Side::Caller, &covered)).await?;
     write_starts(io, directory, &hello).await?;
 
-    if let Err(refusal) = read::<Verdict>(io, O::FORMAT).await? {
+    if let Err(refusal) = read::<Verdict>(io, HELLO).await? {
         match &refusal {
             PeerRejection::OldCopy(reason) => directory.condemn(reason.clone()),
             PeerRejection::Forked(reason) => directory.note_fork(&hello, reason),
             PeerRejection::Stranger(_) => {}
         }
+        // The refusal of an older release does not name the version to upgrade to.
+        directory.format_with(&hello).map_err(|error| refused(&error.to_string()))?;
         return Err(refused(&refusal.to_string()));
     }
     let starts = read_starts(io, directory, &hello).await?;
@@ -166,11 +140,11 @@ fn proven<'a>(directory: &'a Directory, proof: &Proof, side: Side, covered: &[u8
 
 /// The first proof covers the formats, so nobody between the nodes can make them go without TLS.
 fn is_encrypted(directory: &Directory, other: &Hello, secret_of_called: &Secret) -> bool {
-    directory.format_with(other) >= NAMED && !secret_of_called.is_empty()
+    directory.format_with(other).is_ok() && !secret_of_called.is_empty()
 }
 
 async fn write_starts(io: &mut (impl AsyncWrite + Unpin), directory: &Directory, other: &Hello) -> io::Result<()> {
-    if directory.format_with(other) >= NAMED { write(io, NAMED, &directory.starts()).await } else { Ok(()) }
+    if directory.format_with(other).is_ok() { write(io, NAMED, &directory.starts()).await } else { Ok(()) }
 }
 
 async fn read_starts(
@@ -178,23 +152,28 @@ async fn read_starts(
     directory: &Directory,
     other: &Hello,
 ) -> io::Result<Vec<Start>> {
-    if directory.format_with(other) >= NAMED { read(io, NAMED).await } else { Ok(Vec::new()) }
+    if directory.format_with(other).is_ok() { read(io, NAMED).await } else { Ok(Vec::new()) }
 }
 
-/// The called side of the handshake, in the caller's format.
+/// The called side of the handshake.
 ///
 /// # Errors
 /// The connection fails, the bytes are no hello, or this node refuses the caller.
 pub async fn answer(io: &mut Stream, directory: &Directory) -> io::Result<Hello> {
     in_time(async {
         let (format, body) = read_any(io).await?;
-        let newest = directory.formats().newest.min(HELLO);
         match format {
-            BASELINE => receive::<Opening14>(io, directory, &body).await,
-            HELLO if newest == HELLO => receive::<Opening>(io, directory, &body).await,
+            HELLO => receive(io, directory, &body).await,
+            // The first release reads a refusal only in its own format. Release 0.4.0 also sends this hello if it last
+            // met the first release at this address, and repeats the hello in the current format after any refusal.
+            BASELINE => {
+                let reason = baseline_rejection();
+                write(io, BASELINE, &Answer::Err(FormatRejection(reason.clone()))).await?;
+                Err(refused(&reason))
+            }
             theirs => {
-                let other = OtherFormat { theirs, ours: newest };
-                write(io, newest, &Answer::<Opening>::Err(FormatRejection(other.to_string()))).await?;
+                let other = OtherFormat { theirs, ours: HELLO };
+                write(io, HELLO, &Answer::Err(FormatRejection(other.to_string()))).await?;
                 Err(io::Error::new(io::ErrorKind::Unsupported, other))
             }
         }
@@ -202,13 +181,13 @@ pub async fn answer(io: &mut Stream, directory: &Directory) -> io::Result<Hello>
     .await
 }
 
-async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, opening: &[u8]) -> io::Result<Hello> {
-    let theirs: O = decode(opening)?;
-    let hello = Into::<Opening>::into(theirs.clone()).hello;
-    let mine = O::of(directory, hello.lane);
+async fn receive(io: &mut Stream, directory: &Directory, opening: &[u8]) -> io::Result<Hello> {
+    let theirs: Opening = decode(opening)?;
+    let hello = theirs.hello.clone();
+    let mine = Opening::of(directory, hello.lane);
     let mut covered = transcript(&theirs, &mine);
     let prove = |covered: &[u8]| Proof::of(directory.secret(), Side::Called, covered);
-    write(io, O::FORMAT, &Answer::Ok((mine, prove(&covered)))).await?;
+    write(io, HELLO, &Answer::Ok((mine, prove(&covered)))).await?;
 
     // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
     let hung_up = |error: io::Error| match error.kind() {
@@ -220,14 +199,14 @@ async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, openi
     };
     if is_encrypted(directory, &hello, directory.secret()) {
         covered.extend(io.encrypt(Side::Called).await.map_err(hung_up)?);
-        write(io, O::FORMAT, &prove(&covered)).await?;
+        write(io, HELLO, &prove(&covered)).await?;
     }
-    let proof = read::<Proof>(io, O::FORMAT).await.map_err(hung_up)?;
+    let proof = read::<Proof>(io, HELLO).await.map_err(hung_up)?;
     let verdict = match proven(directory, &proof, Side::Caller, &covered) {
         Ok(_) => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
         Err(reason) => Err(PeerRejection::Stranger(reason.to_string())),
     };
-    write::<Verdict>(io, O::FORMAT, &verdict).await?;
+    write::<Verdict>(io, HELLO, &verdict).await?;
     verdict.map_err(|refusal| refused(&refusal.to_string()))?;
 
     write_starts(io, directory, &hello).await?;
@@ -236,6 +215,10 @@ async fn receive<O: OpeningFormat>(io: &mut Stream, directory: &Directory, openi
 
 async fn in_time<T>(talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(HELLO_DEADLINE, talk).await.map_err(|_| io::ErrorKind::TimedOut)?
+}
+
+fn baseline_rejection() -> String {
+    format!("peer format {BASELINE} is too old: {}", upgrade_advice())
 }
 
 fn refused(reason: &str) -> io::Error {
@@ -276,10 +259,11 @@ async fn read_any(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(u16, Vec<u8>
 
 async fn read<T: DeserializeOwned>(io: &mut (impl AsyncRead + Unpin), format: u16) -> io::Result<T> {
     let (theirs, body) = read_any(io).await?;
-    if theirs != format {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, OtherFormat { theirs, ours: format }));
+    match theirs {
+        _ if theirs == format => decode(&body),
+        BASELINE => Err(refused(&baseline_rejection())),
+        _ => Err(io::Error::new(io::ErrorKind::Unsupported, OtherFormat { theirs, ours: format })),
     }
-    decode(&body)
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {

@@ -1,8 +1,8 @@
 //! Distinguishes a slow connection from a dead one (ADR 040).
 //!
-//! From peer format 19, the caller sends a keepalive every second. The listener sends one after each second in which it
-//! received bytes or paused reading. The caller therefore hears from the listener only while both directions work,
-//! however long a frame spends in buffers and however long a request takes.
+//! The caller sends a keepalive every second. The listener sends one after each second in which it received bytes or
+//! paused reading. The caller therefore hears from the listener only while both directions work, however long a frame
+//! spends in buffers and however long a request takes.
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,13 +51,12 @@ impl Activity {
         self.has_moved.swap(false, Ordering::Relaxed) || self.is_paused.load(Ordering::Relaxed)
     }
 
-    /// Returns once the connection has been silent for too long while `expects_bytes` was true.
-    pub(super) async fn timed_out(&self, expects_bytes: impl Fn() -> bool) -> io::Error {
+    /// Returns once the connection has been silent for too long.
+    pub(super) async fn timed_out(&self) -> io::Error {
         let mut silent_intervals = 0;
         while silent_intervals < SILENT_INTERVALS_MAX {
-            let was_expecting = expects_bytes();
             let is_alive = self.next_interval().await;
-            silent_intervals = if !is_alive && was_expecting && expects_bytes() { silent_intervals + 1 } else { 0 };
+            silent_intervals = if is_alive { 0 } else { silent_intervals + 1 };
         }
         io::Error::new(io::ErrorKind::TimedOut, "the node is not responding")
     }

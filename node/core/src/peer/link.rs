@@ -26,7 +26,7 @@ use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest}
 use super::hello::{Hello, Lane};
 use super::keepalive::{self, Activity};
 use super::refusal::RemoteError;
-use crate::seams::formats::{BASELINE, V19};
+use crate::seams::formats::OLDEST;
 use crate::seams::{Stop, Stream};
 use crate::tasks::Tasks;
 
@@ -129,7 +129,7 @@ impl Link {
             up: AtomicBool::new(false),
             refused: Mutex::default(),
             generation: AtomicU64::new(0),
-            format: AtomicU16::new(BASELINE),
+            format: AtomicU16::new(OLDEST),
             next_id: AtomicU64::new(1),
             queued_bytes: AtomicUsize::new(0),
             partial_responses: AtomicUsize::new(0),
@@ -231,10 +231,6 @@ impl Drop for Forget {
 
 impl State {
     async fn connect(&self, connector: &Connector, lane: Lane) -> io::Result<(Stream, Hello)> {
-        // A node that was rolled back would reject every attempt. The control lane notices when it is upgraded again.
-        if lane == Lane::Probe && connector.directory().lacks_format(self.to, V19) {
-            return Err(io::Error::other("the node's release does not support probes"));
-        }
         let address = connector.directory().address(self.to).filter(|address| !address.is_empty());
         let address = address.ok_or_else(|| io::Error::other("the node's address is not known"))?;
         let met = Box::pin(connector.connect(&address, lane, Some(self.to))).await?;
@@ -251,10 +247,6 @@ impl State {
                 connected => return connected.map(|(stream, _)| stream),
             }
         }
-    }
-
-    fn has_keepalives(&self) -> bool {
-        self.format.load(Ordering::Acquire) >= V19
     }
 
     fn last_error(&self) -> String {
@@ -335,12 +327,12 @@ impl Dialler {
         }
         let state = &*self.state;
         let connector = &*self.connector;
-        let format = connector.directory().format_with(other);
+        let format = connector.directory().format_with(other).map_err(io::Error::other)?;
         state.format.store(format, Ordering::Release);
         state.generation.fetch_add(1, Ordering::AcqRel);
         state.up.store(true, Ordering::Release);
 
-        let bulk_lane = state.lane.bulk(format);
+        let bulk_lane = state.lane.bulk();
         let (to_bulk, mut bulk_frames) = mpsc::unbounded_channel();
         let role = if bulk_lane.is_some() { Role::Main(to_bulk) } else { Role::Only };
         let bulk = async {
@@ -373,18 +365,17 @@ async fn exchange(
 ) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
     let activity = Activity::default();
-    let expects_bytes = || state.has_keepalives() || !state.waiting.lock().is_empty();
     tokio::select! {
         ended = read_answers(state, activity.observe(reader)) => ended,
         ended = write_frames(state, frames, role, &mut writer, &activity) => ended,
-        error = activity.timed_out(expects_bytes) => Err(error),
+        error = activity.timed_out() => Err(error),
     }
 }
 
 async fn read_answers(state: &State, reader: impl AsyncRead + Unpin) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(64 << 10, reader);
     while let Some(length) = read_length(&mut reader, FRAME_BYTES_MAX).await? {
-        if length == 0 && state.has_keepalives() {
+        if length == 0 {
             continue;
         }
         state.partial_responses.fetch_add(1, Ordering::Relaxed);
@@ -420,7 +411,7 @@ async fn write_frames(
                 }
                 first
             }
-            _ = keepalives.tick(), if state.has_keepalives() => {
+            _ = keepalives.tick() => {
                 slices.push(keepalive::encode());
                 None
             }

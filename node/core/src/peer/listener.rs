@@ -169,7 +169,7 @@ async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals:
         Lane::Append | Lane::Control | Lane::Queue | Lane::Snapshot | Lane::Subjects | Lane::Probe => {
             let (place, replaced) = oneshot::channel();
             lanes.lock().newest.insert((node, lane), place);
-            let bulk = lane.bulk(server.directory.format_with(&hello)).map(|bulk_lane| {
+            let bulk = lane.bulk().map(|bulk_lane| {
                 let (sender, receiver) = oneshot::channel();
                 lanes.lock().expected.insert((node, bulk_lane), sender);
                 receiver
@@ -244,8 +244,7 @@ impl Server {
             }
             (Service::Bootstrap, Kind::Request) => {
                 let done = services.bootstrap(hello.clone(), BootstrapRequest::decode(&frame.head)?);
-                let format = self.directory.format_with(hello);
-                Box::pin(async move { done.await.map(|response| (response.encode(format), Vec::new())) })
+                Box::pin(async move { done.await.map(|response| (response.encode(), Vec::new())) })
             }
             _ => return Err(unexpected()),
         };

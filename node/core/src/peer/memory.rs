@@ -48,7 +48,6 @@ mod tests {
     use super::super::directory::Member;
     use super::super::hello::{self, Lane};
     use super::*;
-    use crate::seams::formats::HELLO;
 
     /// Starts a node on `disk`, with the sync positions that the disk has stored.
     fn start(node: u32, boot: u64, disk: &SimDisk) -> Directory {
@@ -64,7 +63,7 @@ mod tests {
 
     async fn meet(caller: &Directory, called: &Directory) -> std::io::Result<()> {
         let (mut near, mut far) = crate::seams::Stream::pair();
-        let call = hello::call(&mut near, caller, Lane::Append, Some(called.node()), HELLO);
+        let call = hello::call(&mut near, caller, Lane::Append, Some(called.node()));
         tokio::join!(call, hello::answer(&mut far, called)).0.map(drop)
     }
 

@@ -1,6 +1,6 @@
 //! Messages between nodes outside of Raft: heartbeats, and the requests that found or join a cluster.
-//! Plain data, encoded by `storage::codec`; `format14` has the encoding for nodes of peer format 14.
-pub(super) mod format14;
+//! Plain data, encoded by `storage::codec`.
+mod format14;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,18 +8,16 @@ use std::io;
 use bytes::Bytes;
 use model::named::Report;
 use model::{GroupId, NodeId, ReplicaId};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::format14::{BootstrapRequest14, BootstrapResponse14, Heartbeat14};
+use self::format14::Heartbeat14;
 use super::directory::Member;
 use crate::router::{Led, ProgressReport};
 use crate::rpc::{decode, decode_version};
-use crate::seams::formats::BASELINE;
 
 const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
 const BOOTSTRAP_BYTES_MAX: usize = 256 << 10;
-/// The version of messages in peer format 15.
+/// The version byte of heartbeats and bootstrap messages.
 const VERSION: u8 = 2;
 
 /// Shows that the sender is alive.
@@ -43,7 +41,7 @@ pub struct Heartbeat {
     pub wall_ms: Option<i64>,
 }
 
-/// What peer format 17 adds to a heartbeat, as the body of its frame.
+/// The part of a heartbeat that can grow. It is the body of the frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outlook {
     /// The nodes whose heartbeats reach the sender.
@@ -54,7 +52,7 @@ pub struct Outlook {
     /// How far the sender's wall clock is ahead of [`Heartbeat::wall_ms`], after it was set.
     #[serde(default, skip_serializing_if = "model::named::is_default")]
     pub machine_ahead_seconds: i64,
-    /// Sent since peer format 19. An older node skips this field.
+    /// The sender's report on its own progress.
     #[serde(default, skip_serializing_if = "model::named::is_default")]
     pub progress: Option<ProgressReport>,
 }
@@ -146,65 +144,41 @@ pub struct Joined {
     pub members: Vec<Member>,
 }
 
-/// A message that has a form of its own, `Old`, in peer format 14.
-trait Message<Old>: Clone + Serialize + DeserializeOwned + From<Old>
-where
-    Old: Serialize + DeserializeOwned + From<Self>,
-{
-    fn encode_for(&self, format: u16) -> Bytes {
-        match format {
-            BASELINE => storage::codec::encode(&Old::from(self.clone())),
-            _ => storage::codec::encode_version(VERSION, self),
-        }
-    }
-
-    fn decode_any(bytes: &[u8], max: usize) -> io::Result<Self> {
-        match storage::codec::version(bytes) {
-            Some(VERSION) => decode_version(VERSION, bytes, max),
-            _ => decode::<Old>(bytes, max).map(Self::from),
-        }
-    }
-}
-
-impl Message<Heartbeat14> for Heartbeat {}
-impl Message<BootstrapRequest14> for BootstrapRequest {}
-impl Message<BootstrapResponse14> for BootstrapResponse {}
-
 impl Heartbeat {
-    /// Encodes the message for a connection of this peer format.
-    pub fn encode(&self, format: u16) -> Bytes {
-        self.encode_for(format)
+    pub fn encode(&self) -> Bytes {
+        storage::codec::encode_version(VERSION, self)
     }
 
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        Self::decode_any(bytes, HEARTBEAT_BYTES_MAX)
+        match storage::codec::version(bytes) {
+            Some(VERSION) => decode_version(VERSION, bytes, HEARTBEAT_BYTES_MAX),
+            _ => decode::<Heartbeat14>(bytes, HEARTBEAT_BYTES_MAX).map(Self::from),
+        }
     }
 }
 
 impl BootstrapRequest {
-    /// Encodes the message for a connection of this peer format.
-    pub fn encode(&self, format: u16) -> Bytes {
-        self.encode_for(format)
+    pub fn encode(&self) -> Bytes {
+        storage::codec::encode_version(VERSION, self)
     }
 
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        Self::decode_any(bytes, BOOTSTRAP_BYTES_MAX)
+        decode_version(VERSION, bytes, BOOTSTRAP_BYTES_MAX)
     }
 }
 
 impl BootstrapResponse {
-    /// Encodes the message for a connection of this peer format.
-    pub fn encode(&self, format: u16) -> Bytes {
-        self.encode_for(format)
+    pub fn encode(&self) -> Bytes {
+        storage::codec::encode_version(VERSION, self)
     }
 
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        Self::decode_any(bytes, BOOTSTRAP_BYTES_MAX)
+        decode_version(VERSION, bytes, BOOTSTRAP_BYTES_MAX)
     }
 }

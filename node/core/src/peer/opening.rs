@@ -2,12 +2,12 @@
 use model::{NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use crate::seams::formats::{Formats, V19};
+use crate::seams::formats::Formats;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Lane {
-    /// Ordered appends, and snapshots of nodes of peer format 14; the receiver may pause it.
+    /// Ordered appends; the receiver may pause it.
     Append,
     /// Votes, heartbeats, forwarded commands; never paused.
     Control,
@@ -15,24 +15,24 @@ pub enum Lane {
     Bootstrap,
     /// Queue messages between gateways and leaders; the receiver may pause it.
     Queue,
-    /// Snapshots, which may take minutes. Since peer format 15.
+    /// Snapshots, which may take minutes.
     Snapshot,
-    /// Interests in subjects and their messages, one request at a time. Since peer format 17.
+    /// Interests in subjects and their messages, one request at a time.
     Subjects,
-    /// Probes, which test whether large packets reach the node. Since peer format 19.
+    /// Probes, which test whether large packets reach the node.
     Probe,
-    /// The large frames of `Append`. Since peer format 19.
+    /// The large frames of `Append`.
     AppendBulk,
-    /// The large frames of `Queue`. Since peer format 19.
+    /// The large frames of `Queue`.
     QueueBulk,
 }
 
 impl Lane {
-    /// The second connection that carries this lane's large frames, if the lane has one in peer format `format`.
-    pub(super) fn bulk(self, format: u16) -> Option<Self> {
+    /// The second connection that carries this lane's large frames, if the lane has one.
+    pub(super) fn bulk(self) -> Option<Self> {
         match self {
-            Self::Append if format >= V19 => Some(Self::AppendBulk),
-            Self::Queue if format >= V19 => Some(Self::QueueBulk),
+            Self::Append => Some(Self::AppendBulk),
+            Self::Queue => Some(Self::QueueBulk),
             _ => None,
         }
     }

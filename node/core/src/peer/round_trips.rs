@@ -11,7 +11,6 @@ use tokio::time::{Instant, timeout};
 
 use super::Peers;
 use super::frame::{Frame, Kind, Service};
-use crate::seams::formats::V19;
 
 /// The number of recent pings that count.
 const SAMPLES: usize = 8;
@@ -48,7 +47,7 @@ pub(super) fn ping(peers: &Peers, node: NodeId) -> impl Future<Output = ()> + Se
         Frame { kind: Kind::Request, service: Service::Probe, id: 0, group: 0, head: Bytes::new(), body: Vec::new() };
     let pair = peers.pair(node);
     let sent_at = Instant::now();
-    let response = (peers.format(node) >= Some(V19)).then(|| pair.control.request(request));
+    let response = pair.control.is_up().then(|| pair.control.request(request));
     async move {
         let is_answered = match response {
             Some(response) => matches!(timeout(PING_TIMEOUT, response).await, Ok(Ok(_))),

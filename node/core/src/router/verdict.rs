@@ -129,7 +129,7 @@ impl Verdicts {
         self.own.subscribe()
     }
 
-    /// The verdict on any node. A node that is down or runs an older version has no fault.
+    /// The verdict on any node. A node that is down has no fault.
     pub fn of(&self, node: NodeId) -> Verdict {
         self.report(node).unwrap_or_default().verdict
     }

@@ -124,11 +124,6 @@ fn amqp() -> String {
 }
 
 impl ClientReport {
-    /// A connection of a node that reports only those of AMQP.
-    pub(crate) fn of_older_node(connection: ConnectionReport) -> Self {
-        Self { connection, protocol: amqp(), traffic: None }
-    }
-
     /// Bytes per second in both directions, if the connection's node counts them.
     pub fn rate(&self) -> Option<u64> {
         self.traffic.map(ClientTraffic::rate)

@@ -204,10 +204,6 @@ requests! {
         Question::Tools(tools::Request::Logs(logs, position));
         Answered::Tools(Response::Logs(states)) => states
     }
-    Scan { scan: tools::Scan } -> Scanned, Reads within 3_000 ms {
-        Question::Tools(tools::Request::Scan(scan));
-        Answered::Tools(Response::Scanned(scanned)) => scanned
-    }
     LabelledScan { scan: tools::Scan } -> Scanned<tools::LabelledRecord>, Reads within 3_000 ms {
         Question::Tools(tools::Request::LabelledScan(scan));
         Answered::Tools(Response::LabelledScan(scanned)) => scanned.0

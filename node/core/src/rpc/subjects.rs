@@ -74,7 +74,7 @@ pub struct Batch {
     pub messages: Vec<[u32; 7]>,
 }
 
-/// What the receiver of a batch needs to judge rights. A node of format 17 reads no further than the last message.
+/// What the receiver of a batch needs to judge rights. It follows the last message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Supplement {

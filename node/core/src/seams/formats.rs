@@ -1,9 +1,10 @@
 //! The peer and storage formats that a build supports, and those that two builds have in common.
-//! Hellos carry them from peer format 15 on. A hello in format 14 stands for [`Formats::BASELINE`].
+//! Hellos carry them. A node shares a cluster only with builds that support [`OLDEST`] or a later peer format, but it
+//! opens the data directories of every release.
 use model::controller::STORAGE_VERSION;
 use serde::{Deserialize, Serialize};
 
-/// The peer format of the first release, which every build speaks.
+/// The peer format of the first release. A hello in this format lists no formats.
 pub const BASELINE: u16 = 14;
 /// The format of the hello in which builds exchange their supported formats. Later builds use it for hellos, too.
 pub const HELLO: u16 = 15;
@@ -13,10 +14,16 @@ pub const NODE_STATE: u16 = 16;
 pub const NAMED: u16 = 17;
 /// The peer format that goes with storage level 5.
 pub const V18: u16 = 18;
-/// The peer format that goes with storage level 6. Not released: new requests need this format.
+/// The peer format that goes with storage level 6.
 pub const V19: u16 = 19;
+/// The peer format that goes with storage level 7. Not released: new requests need this format.
+pub const V20: u16 = 20;
+/// The oldest peer format that this build supports.
+pub const OLDEST: u16 = V19;
+/// The first release that supports [`OLDEST`].
+pub const OLDEST_RELEASE: &str = "0.4.0";
 /// The newest peer format.
-const NEWEST: u16 = V19;
+const NEWEST: u16 = V20;
 
 /// The formats that a build supports between nodes and on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -36,10 +43,12 @@ impl Formats {
     pub const RELEASE_0_1: Self = Self { oldest: BASELINE, newest: NODE_STATE, storage: 3 };
     /// The formats of release 0.2.0, the last without transactions.
     pub const RELEASE_0_2: Self = Self { oldest: BASELINE, newest: NAMED, storage: 4 };
+    /// The formats of release 0.3.0, the last without compressed entries.
+    pub const RELEASE_0_3: Self = Self { oldest: BASELINE, newest: V18, storage: 5 };
     /// The formats of the previous release, beside which this build works.
-    pub const PREVIOUS: Self = Self { oldest: BASELINE, newest: V18, storage: 5 };
+    pub const PREVIOUS: Self = Self { oldest: BASELINE, newest: V19, storage: 6 };
     /// The formats of this build.
-    pub const OURS: Self = Self { oldest: BASELINE, newest: NEWEST, storage: STORAGE_VERSION.max };
+    pub const OURS: Self = Self { oldest: OLDEST, newest: NEWEST, storage: STORAGE_VERSION.max };
 
     /// The newest peer format that both speak.
     pub fn common(self, other: Self) -> Option<u16> {
@@ -55,10 +64,11 @@ mod tests {
     #[test]
     fn two_builds_speak_the_newest_format_that_both_know() {
         let build = |oldest, newest| Formats { oldest, newest, storage: 2 };
-        assert_eq!(Formats::OURS.common(Formats::BASELINE), Some(14));
-        assert_eq!(Formats::OURS.common(Formats::RELEASE_0_1), Some(16));
-        assert_eq!(Formats::OURS.common(Formats::RELEASE_0_2), Some(17));
-        assert_eq!(Formats::OURS.common(Formats::PREVIOUS), Some(18));
+        for older in [Formats::BASELINE, Formats::RELEASE_0_1, Formats::RELEASE_0_2, Formats::RELEASE_0_3] {
+            assert_eq!(Formats::OURS.common(older), None);
+        }
+        assert_eq!(Formats::OURS.common(Formats::PREVIOUS), Some(19));
+        assert_eq!(Formats::OURS.common(Formats::OURS), Some(20));
         assert_eq!(Formats::OURS.common(build(14, NEWEST + 1)), Some(NEWEST));
         assert_eq!(build(16, 18).common(build(14, 17)), Some(17));
         assert_eq!(build(16, 18).common(build(14, 15)), None);

@@ -25,7 +25,6 @@ use crate::cluster::ListenerKind;
 use crate::delivery::Offers;
 use crate::peer::link::Failure;
 use crate::rpc::subjects::{Batch, Interest, MemberLogin, Role, SHARDED, Supplement, Taken};
-use crate::seams::formats::V18;
 
 /// The messages that wait for one node; further ones are dropped. From a quarter of it on, publishers pause.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -203,7 +202,7 @@ impl Subjects {
             if !self.is_served(node) {
                 let lost = std::mem::take(&mut *link.waiting.lock());
                 self.metrics.traffic.subjects.dropped.inc_by(lost.messages.len() as u64);
-            } else if let Some(next) = self.next_batch(node, &link) {
+            } else if let Some(next) = self.next_batch(&link) {
                 self.send_batch(node, &link, next).await;
             }
             drop(timeout(CHECK, link.filled.notified()).await);
@@ -216,9 +215,7 @@ impl Subjects {
     }
 
     /// `None` if the other node neither lacks anything nor has anything to forget.
-    fn next_batch(&self, node: NodeId, link: &Link) -> Option<Outgoing> {
-        // While the format is unknown, a supplement does no harm, and its absence might.
-        let takes_supplement = self.peers.format(node).is_none_or(|format| format >= V18);
+    fn next_batch(&self, link: &Link) -> Option<Outgoing> {
         let state = self.0.state.read();
         let fresh = Waiting { changed: Some(BTreeSet::new()), ..Waiting::default() };
         let Waiting { changed, messages, mut bytes, streams } = std::mem::replace(&mut *link.waiting.lock(), fresh);
@@ -234,7 +231,7 @@ impl Subjects {
         };
         let batch = Batch { is_whole: changed.is_none(), counts, messages };
         let supplement = Supplement { streams, logins: logins_of(&state.table, &batch) };
-        if takes_supplement && supplement != Supplement::default() {
+        if supplement != Supplement::default() {
             bytes.extend_from_slice(&supplement.encode());
         }
         Some(Outgoing { batch, part: bytes.into(), version: state.version })

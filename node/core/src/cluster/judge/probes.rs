@@ -11,7 +11,6 @@ use model::planted::{self, Bug};
 use crate::peer::Peers;
 use crate::peer::link::Failure;
 use crate::router::{ProgressReport, Router};
-use crate::seams::formats::V19;
 
 /// The rounds from a response to the next probe.
 const PAUSE_ROUNDS: u32 = 3;
@@ -56,13 +55,9 @@ impl Probe {
             self.silent_rounds = 0;
         }
 
-        match peers.format(node) {
-            Some(V19..) if self.in_flight.is_none() && self.silent_rounds >= PAUSE_ROUNDS => {
-                self.in_flight = Some(peers.probe(node));
-            }
-            // An older version does not know probes, so its heartbeats have to do.
-            Some(..V19) if router.reaches(node) => self.silent_rounds = 0,
-            _ => {}
+        let is_connected = peers.format(node).is_some();
+        if is_connected && self.in_flight.is_none() && self.silent_rounds >= PAUSE_ROUNDS {
+            self.in_flight = Some(peers.probe(node));
         }
     }
 

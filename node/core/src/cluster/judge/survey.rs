@@ -9,7 +9,7 @@ pub(super) struct Survey {
     pub me: NodeId,
     /// The nodes that count toward a majority of the cluster.
     pub nodes: BTreeSet<NodeId>,
-    /// The valid reports, including this node's. A node that is down or runs an older version has none.
+    /// The valid reports, including this node's. A node that is down has none.
     pub reports: BTreeMap<NodeId, ProgressReport>,
 }
 

@@ -1,4 +1,4 @@
-//! The frames of a hello, byte for byte, proofs included, in every format that a hello has had.
+//! The frames of a hello, byte for byte, proofs included, and the rejection of a hello in peer format 14.
 use std::fmt::Debug;
 
 use futures::FutureExt;
@@ -19,7 +19,7 @@ fn pin<T: Debug + Serialize + DeserializeOwned>((golden, format): (&mut Golden, 
     assert_eq!(format!("{:?}", read.expect("a message")), format!("{message:?}"), "{name}");
 }
 
-fn opening<O: OpeningFormat>(node: u32, lane: Lane) -> O {
+fn opening(node: u32, lane: Lane) -> Opening {
     let hello = Hello {
         cluster: Some("flotilla-test".to_owned()),
         node: NodeId(node),
@@ -30,16 +30,13 @@ fn opening<O: OpeningFormat>(node: u32, lane: Lane) -> O {
         synced: 70_000,
         formats: Formats { oldest: 14, newest: 300, storage: 2 },
     };
-    Opening { hello, nonce: [node as u8; 32] }.into()
+    Opening { hello, nonce: [node as u8; 32] }
 }
 
 #[test]
 fn lanes() {
     fn pin((golden, format): (&mut Golden, u16), name: &str, lane: &Lane) {
-        match format {
-            BASELINE => self::pin((golden, format), name, &opening::<Opening14>(1, *lane)),
-            _ => self::pin((golden, format), name, &opening::<Opening>(1, *lane)),
-        }
+        self::pin((golden, format), name, &opening(1, *lane));
     }
     check("15/hello-lanes", |golden| {
         variants!((&mut *golden, HELLO), Lane {
@@ -54,37 +51,67 @@ fn lanes() {
             QueueBulk: Lane::QueueBulk;
         });
     });
-    check("14/hello-lanes", |golden| {
-        for lane in [Lane::Append, Lane::Control, Lane::Bootstrap, Lane::Queue] {
-            pin((&mut *golden, BASELINE), &format!("Lane::{lane:?}"), &lane);
-        }
-    });
-}
-
-fn a_whole_talk_in<O: OpeningFormat + Debug>(golden: &mut Golden) {
-    fn pin<O: OpeningFormat, T: Debug + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, message: &T) {
-        self::pin((golden, O::FORMAT), name, message);
-    }
-    let (caller, called): (O, O) = (opening(1, Lane::Append), opening(2, Lane::Append));
-    let (secret, openings) = (Secret::new("a shared secret"), transcript(&caller, &called));
-    let mut stranger: Opening = caller.clone().into();
-    (stranger.hello.cluster, stranger.hello.address) = (None, String::new());
-    pin::<O, O>(golden, "Opening", &caller);
-    pin::<O, O>(golden, "Opening of a stranger", &stranger.into());
-    pin::<O, _>(golden, "Answer", &Answer::Ok((called, Proof::of(&secret, Side::Called, &openings))));
-    pin::<O, _>(golden, "Proof", &Proof::of(&secret, Side::Caller, &openings));
-    pin::<O, _>(golden, "Verdict", &Verdict::Ok(()));
-    pin::<O, _>(golden, "Verdict, a stranger", &Verdict::Err(PeerRejection::Stranger("not registered".to_owned())));
-    pin::<O, _>(golden, "Verdict, an old copy", &Verdict::Err(PeerRejection::OldCopy("an old copy".to_owned())));
-    let rejection = FormatRejection("peer format 13 is not spoken here".to_owned());
-    pin::<O, _>(golden, "Answer to another format", &Answer::<O>::Err(rejection));
-    pin::<O, _>(golden, "Proof without a secret", &Proof::of(&Secret::default(), Side::Caller, &openings));
 }
 
 #[test]
 fn a_whole_talk() {
-    check("14/hello", a_whole_talk_in::<Opening14>);
-    check("15/hello", a_whole_talk_in::<Opening>);
+    fn pin<T: Debug + Serialize + DeserializeOwned>(golden: &mut Golden, name: &str, message: &T) {
+        self::pin((golden, HELLO), name, message);
+    }
+    check("15/hello", |golden| {
+        let caller = opening(1, Lane::Append);
+        let called = opening(2, Lane::Append);
+        let secret = Secret::new("a shared secret");
+        let openings = transcript(&caller, &called);
+        let mut stranger = caller.clone();
+        stranger.hello.cluster = None;
+        stranger.hello.address = String::new();
+
+        pin(golden, "Opening", &caller);
+        pin(golden, "Opening of a stranger", &stranger);
+        pin(golden, "Answer", &Answer::Ok((called, Proof::of(&secret, Side::Called, &openings))));
+        pin(golden, "Proof", &Proof::of(&secret, Side::Caller, &openings));
+        pin(golden, "Verdict", &Verdict::Ok(()));
+        pin(golden, "Verdict, a stranger", &Verdict::Err(PeerRejection::Stranger("not registered".to_owned())));
+        pin(golden, "Verdict, an old copy", &Verdict::Err(PeerRejection::OldCopy("an old copy".to_owned())));
+        pin(golden, "Answer to another format", &format_rejection());
+        pin(golden, "Proof without a secret", &Proof::of(&Secret::default(), Side::Caller, &openings));
+    });
+}
+
+fn format_rejection() -> Answer {
+    Err(FormatRejection("peer format 13 is not spoken here".to_owned()))
+}
+
+#[tokio::test]
+async fn a_hello_in_format_14_is_rejected_in_that_format() {
+    let mut hellos = Vec::new();
+    check("14/hello-lanes", |golden| {
+        for lane in [Lane::Append, Lane::Control, Lane::Bootstrap, Lane::Queue] {
+            hellos.push(golden.read(&label(&format!("Lane::{lane:?}"))));
+        }
+    });
+    check("14/hello", |golden| {
+        hellos.extend(["Opening", "Opening of a stranger"].map(|name| golden.read(name)));
+        pin((&mut *golden, BASELINE), "Answer to another format", &format_rejection());
+
+        // The handshake ends before these messages.
+        for name in
+            ["Answer", "Proof", "Proof without a secret", "Verdict", "Verdict, a stranger", "Verdict, an old copy"]
+        {
+            golden.read(name);
+        }
+    });
+
+    let called = Directory::new(NodeId(2), StoreId(2), 1);
+    for hello in hellos {
+        let (mut near, mut far) = Stream::pair();
+        near.write_all(&hello).await.unwrap();
+        let logged = answer(&mut far, &called).await.unwrap_err().to_string();
+        let sent = read::<Answer>(&mut near, BASELINE).await.unwrap().expect_err("a rejection");
+        assert_eq!(sent.0, logged);
+        assert!(logged.starts_with("peer format 14 is too old: a rolling upgrade must start from"), "{logged}");
+    }
 }
 
 #[test]

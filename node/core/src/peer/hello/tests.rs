@@ -29,7 +29,7 @@ fn directory_of(node: u32) -> Directory {
 async fn meet(caller: Directory, called: Directory, lane: Lane) -> (io::Result<Hello>, io::Result<Hello>) {
     let (mut near, mut far) = Stream::pair();
     let expected = Some(called.node());
-    tokio::join!(call(&mut near, &caller, lane, expected, HELLO), answer(&mut far, &called))
+    tokio::join!(call(&mut near, &caller, lane, expected), answer(&mut far, &called))
 }
 
 #[tokio::test]
@@ -63,8 +63,7 @@ async fn a_member_that_moved_is_called_where_it_says_it_is() {
     moved.set_address("elsewhere:7".to_owned());
     let old = leader.members();
     let (mut near, mut far) = Stream::pair();
-    let (called, answered) =
-        tokio::join!(call(&mut near, &moved, Lane::Bootstrap, None, HELLO), answer(&mut far, &leader));
+    let (called, answered) = tokio::join!(call(&mut near, &moved, Lane::Bootstrap, None), answer(&mut far, &leader));
     assert!(called.is_ok() && answered.is_ok());
     assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
     leader.learn(old);
@@ -90,7 +89,7 @@ async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
     let called = directory_of(2);
     let meet = async |caller: &Directory| {
         let (mut near, mut far) = Stream::pair();
-        tokio::join!(call(&mut near, caller, Lane::Append, Some(NodeId(2)), HELLO), answer(&mut far, &called)).0
+        tokio::join!(call(&mut near, caller, Lane::Append, Some(NodeId(2))), answer(&mut far, &called)).0
     };
     write(3);
     disk.backup();
@@ -128,7 +127,7 @@ async fn a_caller_without_a_proof_of_its_own_is_refused() {
     let forging = async {
         let mine = Opening::of(&caller, Lane::Append);
         write(&mut near, HELLO, &mine).await.unwrap();
-        let (theirs, proof) = read::<Answer<Opening>>(&mut near, HELLO).await.unwrap().unwrap();
+        let (theirs, proof) = read::<Answer>(&mut near, HELLO).await.unwrap().unwrap();
         assert_eq!(theirs.hello.node, NodeId(2));
         near.encrypt(Side::Caller).await.unwrap();
         let bound: Proof = read(&mut near, HELLO).await.unwrap();
@@ -150,7 +149,7 @@ async fn a_relay_between_two_nodes_is_refused() {
     let relay = async {
         let opening: Opening = read(&mut to_caller, HELLO).await.unwrap();
         write(&mut to_called, HELLO, &opening).await.unwrap();
-        let answer: Answer<Opening> = read(&mut to_called, HELLO).await.unwrap();
+        let answer: Answer = read(&mut to_called, HELLO).await.unwrap();
         write(&mut to_caller, HELLO, &answer).await.unwrap();
         tokio::try_join!(to_caller.encrypt(Side::Called), to_called.encrypt(Side::Caller)).unwrap();
         let proof: Proof = read(&mut to_called, HELLO).await.unwrap();
@@ -158,7 +157,7 @@ async fn a_relay_between_two_nodes_is_refused() {
         drop(to_called);
     };
     let (calling, answering, ()) =
-        tokio::join!(call(&mut near, &caller, Lane::Append, None, HELLO), answer(&mut far, &called), relay);
+        tokio::join!(call(&mut near, &caller, Lane::Append, None), answer(&mut far, &called), relay);
     assert_eq!(calling.unwrap_err().to_string(), RELAYED);
     assert!(answering.is_err());
 }
@@ -195,24 +194,82 @@ async fn noise_and_newer_formats_end_the_connection() {
     assert!(error.to_string().contains(&format!("peer format {newer}")));
 }
 
+/// The results of the caller and of the called node.
+async fn handshake(caller: &Directory, called: &Directory) -> [io::Result<Hello>; 2] {
+    let (mut near, mut far) = Stream::pair();
+    let (calling, answering) = tokio::join!(call(&mut near, caller, Lane::Append, None), answer(&mut far, called));
+    [calling, answering]
+}
+
 #[tokio::test]
 async fn builds_of_two_releases_meet_until_the_cluster_stores_what_the_older_does_not_know() {
-    let first = || directory_of(1).with_formats(Formats::BASELINE);
-    let second = directory_of(2);
-    let meet = async |caller: &Directory, called: &Directory, format| {
-        let (mut near, mut far) = Stream::pair();
-        tokio::join!(call(&mut near, caller, Lane::Append, None, format), answer(&mut far, called)).0
-    };
-    let refused = meet(&second, &first(), HELLO).await.unwrap_err();
-    assert_eq!(OtherFormat::of(&refused), Some(BASELINE), "{refused}");
-    assert_eq!(meet(&second, &first(), BASELINE).await.unwrap().formats, Formats::BASELINE);
-    assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(1));
-    assert_eq!(meet(&first(), &second, BASELINE).await.unwrap().node, NodeId(2));
-    second.set_storage(2);
-    for refused in [meet(&first(), &second, BASELINE).await, meet(&second, &first(), BASELINE).await] {
-        let reason = refused.unwrap_err().to_string();
-        assert!(reason.contains("node 1 supports only versions up to 1: upgrade Flotilla on that node"), "{reason}");
+    let previous = directory_of(1).with_formats(Formats::PREVIOUS);
+    let current = directory_of(2);
+    for (caller, called) in [(&current, &previous), (&previous, &current)] {
+        assert!(handshake(caller, called).await.iter().all(Result::is_ok));
     }
-    meet(&directory_of(1), &second, HELLO).await.expect("the node has been upgraded");
-    assert_eq!(second.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));
+    assert_eq!(current.storage_known_by(NodeId(1), StoreId(10)), Some(6));
+
+    current.set_storage(7);
+    for (caller, called) in [(&current, &previous), (&previous, &current)] {
+        let [refused, _] = handshake(caller, called).await;
+        let reason = refused.unwrap_err().to_string();
+        assert!(reason.contains("node 1 supports only versions up to 6: upgrade Flotilla on that node"), "{reason}");
+    }
+
+    let [upgraded, _] = handshake(&directory_of(1), &current).await;
+    upgraded.expect("the node has been upgraded");
+    assert_eq!(current.storage_known_by(NodeId(1), StoreId(10)), Some(Formats::OURS.storage));
+}
+
+const UPGRADE_ADVICE: &str = "a rolling upgrade must start from Flotilla 0.4.0; upgrade every node to 0.4.0 first, one \
+                              release at a time, or stop all nodes and upgrade them together";
+
+#[tokio::test]
+async fn an_older_release_is_rejected_with_the_way_to_upgrade() {
+    for formats in [Formats::RELEASE_0_1, Formats::RELEASE_0_2, Formats::RELEASE_0_3] {
+        for secret in ["", "a shared secret"] {
+            let older = directory_of(1).with_formats(formats).with_secret(Secret::new(secret));
+            let current = directory_of(2).with_secret(Secret::new(secret));
+            let newest = formats.newest;
+            let expected =
+                format!("node 1 supports peer formats 14 to {newest}, but node 2 supports 19 to 20: {UPGRADE_ADVICE}");
+
+            let [as_caller, _] = handshake(&current, &older).await;
+            assert_eq!(as_caller.unwrap_err().to_string(), expected);
+            let [_, as_called] = handshake(&older, &current).await;
+            assert_eq!(as_called.unwrap_err().to_string(), expected);
+            assert_eq!(current.formats_of(NodeId(1), StoreId(10)), None);
+        }
+    }
+}
+
+/// An older release that finds no common format expects neither TLS nor starts.
+#[tokio::test]
+async fn an_older_release_can_read_its_rejection() {
+    let older = directory_of(1).with_formats(Formats::RELEASE_0_3).with_secret(Secret::new("a shared secret"));
+    let current = directory_of(2).with_secret(Secret::new("a shared secret"));
+    let (mut near, mut far) = Stream::pair();
+    let calling = async {
+        let mine = Opening::of(&older, Lane::Append);
+        write(&mut near, HELLO, &mine).await.unwrap();
+        let (theirs, _proof) = read::<Answer>(&mut near, HELLO).await.unwrap().unwrap();
+        let proof = Proof::of(older.secret(), Side::Caller, &transcript(&mine, &theirs));
+        write(&mut near, HELLO, &proof).await.unwrap();
+        read::<Verdict>(&mut near, HELLO).await.unwrap()
+    };
+    let (verdict, _refused) = tokio::join!(calling, answer(&mut far, &current));
+    assert!(
+        matches!(&verdict, Err(PeerRejection::Stranger(reason)) if reason.ends_with(UPGRADE_ADVICE)),
+        "{verdict:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_call_to_the_first_release_fails_with_the_way_to_upgrade() {
+    let (mut near, mut far) = Stream::pair();
+    write(&mut far, BASELINE, &Answer::Err(FormatRejection("another format".to_owned()))).await.unwrap();
+    let error = call(&mut near, &directory_of(1), Lane::Append, None).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
+    assert_eq!(error.to_string(), format!("peer format 14 is too old: {UPGRADE_ADVICE}"));
 }

@@ -16,7 +16,6 @@ use crate::peer::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Serv
 use crate::peer::hello::{Hello, Lane};
 use crate::peer::keepalive::{self, Activity};
 use crate::seams::Stream;
-use crate::seams::formats::V19;
 
 /// A frame, and the memory budget that it holds until it is answered.
 struct Received {
@@ -56,7 +55,7 @@ pub(super) async fn converse(
     let (to_bulk, mut bulk_output) = mpsc::unbounded_channel();
     let (jobs, mut begun) = mpsc::unbounded_channel::<Job>();
     let lane = IncomingLane {
-        has_keepalives: hello.lane != Lane::Bootstrap && server.directory.format_with(&hello) >= V19,
+        has_keepalives: hello.lane != Lane::Bootstrap,
         has_bulk: bulk.is_some(),
         server,
         hello,
