@@ -69,15 +69,16 @@ pub fn has_secret(seed: u64) -> bool {
     seed % 11 <= 8
 }
 
-/// The storage level at which the cluster starts if the run has a rolling upgrade. Half of the seeds get the newest
-/// level of the previous release, at which every workload runs during the upgrade.
+/// The storage level at which the cluster starts if the run has a rolling upgrade. Three in eight seeds get the
+/// newest level of the previous release, at which every workload runs during the upgrade.
 pub fn level_before_upgrade(seed: u64) -> Level {
     match mix(seed) % 8 {
         0 => Level::V1,
         1 => Level::V2,
         2 => Level::V3,
         3 => Level::V4,
-        _ => Level::V5,
+        4 => Level::V5,
+        _ => Level::V6,
     }
 }
 

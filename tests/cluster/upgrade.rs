@@ -18,10 +18,13 @@ use serde_json::Value;
 use crate::{alone, within};
 
 /// The highest storage level of this build, which the previous release cannot read.
-const LEVEL: &str = "6";
-/// Releases 0.1.0 and 0.2.0, whose sample configs must stay valid.
-const EARLIER_COMMITS: [&str; 2] =
-    ["dcd32d890372f93495352a582677eff72a732591", "95145a06a917e1d9a41345a7f712e3009fba071c"];
+const LEVEL: &str = "7";
+/// Releases 0.1.0 to 0.3.0, whose sample configs must stay valid.
+const EARLIER_COMMITS: [&str; 3] = [
+    "dcd32d890372f93495352a582677eff72a732591",
+    "95145a06a917e1d9a41345a7f712e3009fba071c",
+    "428b092b4db1bc90a273e08d70c2baee9bafea88",
+];
 const LEVEL_1_BACKUP: &str = "tests/baseline/backup-format-1.tar.xz";
 const LEVEL_3_BACKUP: &str = "tests/baseline/dcd32d8/backup.tar.xz";
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -33,35 +36,31 @@ const FINALIZE: [&str; 3] = ["cluster", "features", "finalize"];
 const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "redis:strings"];
 
 #[test]
-#[ignore = "test-all: needs clone"]
-fn a_secured_cluster_is_upgraded_from_level_5() {
+#[ignore = "test-upgrade: needs clone"]
+fn a_secured_cluster_is_upgraded_from_level_6() {
     let _room = alone();
     let old = previous_release();
     let mut servers = Servers::new(3, &[SECRET, NO_BALANCING, "secure=true"]).with_redis().with_nats();
     start_on(&mut servers, &old);
 
-    let report = upgrade_secured_cluster(&mut servers, &old, "5");
-    assert!(["transactions=", "shares=", "strings="].iter().all(|feature| report.contains(feature)), "{report}");
+    assert_level_5_features_ran(&upgrade_secured_cluster(&mut servers, &old, "6"));
+}
+
+#[test]
+#[ignore = "test-upgrade: needs clone"]
+fn a_secured_cluster_is_upgraded_from_level_5() {
+    assert_level_5_features_ran(&secure_and_upgrade_restored_cluster("5"));
 }
 
 #[test]
 #[ignore = "test-long: needs clone"]
 fn a_secured_cluster_is_upgraded_from_level_4() {
-    let _room = alone();
-    let old = previous_release();
-    let mut servers = Servers::new(3, &[SECRET, NO_BALANCING]).with_redis().with_nats();
-    start_from_backup(&mut servers, &old, LEVEL_3_BACKUP, "4");
-    let securing =
-        ["user add root --role admin", "tls init", "tls require --force", "login require --force", "acl mode closed"];
-    run_as_owner(&servers.nodes[0], &securing);
-
-    upgrade_secured_cluster(&mut servers, &old, "4");
+    secure_and_upgrade_restored_cluster("4");
 }
 
 #[test]
-#[ignore = "test-all: needs clone"]
+#[ignore = "test-upgrade: needs clone"]
 fn an_open_cluster_is_upgraded_from_level_3_and_then_secured() {
-    old_sample_configs_are_valid();
     upgrade_open_cluster(LEVEL_3_BACKUP, "3");
 }
 
@@ -75,6 +74,23 @@ fn an_open_cluster_is_upgraded_from_level_2_and_then_secured() {
 #[ignore = "test-long: needs clone"]
 fn an_open_cluster_is_upgraded_from_level_1_and_then_secured() {
     upgrade_open_cluster(LEVEL_1_BACKUP, "1");
+}
+
+/// Returns the clients' report.
+fn secure_and_upgrade_restored_cluster(level: &str) -> String {
+    let _room = alone();
+    let old = previous_release();
+    let mut servers = Servers::new(3, &[SECRET, NO_BALANCING]).with_redis().with_nats();
+    start_from_backup(&mut servers, &old, LEVEL_3_BACKUP, level);
+    let securing =
+        ["user add root --role admin", "tls init", "tls require --force", "login require --force", "acl mode closed"];
+    run_as_owner(&servers.nodes[0], &securing);
+
+    upgrade_secured_cluster(&mut servers, &old, level)
+}
+
+fn assert_level_5_features_ran(report: &str) {
+    assert!(["transactions=", "shares=", "strings="].iter().all(|feature| report.contains(feature)), "{report}");
 }
 
 /// Returns the clients' report.
@@ -216,7 +232,7 @@ fn old_binary_is_refused(servers: &mut Servers, old: &Path, clients: &mut Progra
         servers.node(2).ended().ok_or_else(|| format!("the old binary still runs: {}", servers.node(2).said(log)))
     });
     let said = servers.node(2).said(log);
-    assert!(said.contains(&format!("the data folder has format {LEVEL}")), "{said}");
+    assert!(said.contains(&format!("the data directory has format {LEVEL}")), "{said}");
 
     servers.node(2).kill();
     exchange(servers, 2, &binary());
@@ -234,6 +250,8 @@ fn assert_closed(servers: &Servers, password: &str) {
     }
 }
 
+#[test]
+#[ignore = "test-all: needs clone"]
 fn old_sample_configs_are_valid() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let earlier = EARLIER_COMMITS.map(|commit| old_binary(&["--fetch", commit]));
