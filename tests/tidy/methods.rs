@@ -15,7 +15,7 @@ const LARGE_TYPES: &[(&str, usize)] = &[
     ("core::groups::Groups", 96),
     ("core::groups::coordinator::Coordinator", 73),
     ("core::log::Log", 63),
-    ("core::queues::Queues", 113),
+    ("core::queues::Queues", 112),
     ("model::controller::image::Image", 188),
     ("model::coordinator::CoordinatorMachine", 68),
     ("model::partition::PartitionMachine", 106),

@@ -55,7 +55,7 @@ pub async fn delete(
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, ApiError> {
     // Another node may just have made the queue.
-    if rooms.queues.queue(&vhost, &name).is_none() && !Box::pin(rooms.queues.check_topology()).await {
+    if rooms.queues.queue(&vhost, &name).is_none() && !Box::pin(rooms.check_image()).await {
         return Err(ApiError::unavailable("this node cannot reach the controller".to_owned()));
     }
 

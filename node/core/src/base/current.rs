@@ -26,12 +26,6 @@ impl Base {
         controller.image()
     }
 
-    /// Whether the controller's leader runs a build that cannot confirm an image.
-    pub(crate) fn has_older_controller(&self) -> bool {
-        let format = self.controller().and_then(|leader| self.peers.format(leader));
-        format.is_some_and(|format| format < LastIndex { group: GroupId::CONTROLLER }.question().since())
-    }
-
     /// Brings this node's image up to date, unless that was just tried. False if no controller's leader confirms it.
     pub async fn check_image(&self) -> bool {
         self.check_image_for(Instant::now()).await
@@ -59,11 +53,6 @@ impl Base {
                 None => sleep(RETRY).await,
             }
         }
-    }
-
-    /// Like [`Self::check_image`], with another way to catch up.
-    pub(crate) async fn check_image_by(&self, caught_up: impl Future<Output = bool>) -> bool {
-        self.conditions.image_checks.run(Instant::now(), CHECK_HOLDS, caught_up).await
     }
 
     pub(crate) async fn catch_up(&self, version: u64, deadline: Instant) -> Result<(), Error> {

@@ -273,15 +273,6 @@ impl Queues {
         Ok(())
     }
 
-    /// Brings this node's image up to date, also during an upgrade. False if no controller's leader confirms it.
-    pub async fn check_topology(&self) -> bool {
-        if self.has_older_controller() {
-            self.check_image_by(async { self.refresh_topology().await.is_ok() }).await
-        } else {
-            self.check_image().await
-        }
-    }
-
     /// Brings this node's image up to date, by a command that changes nothing.
     pub(crate) async fn refresh_topology(&self) -> Result<(), TopologyFailure> {
         self.propose_topology(

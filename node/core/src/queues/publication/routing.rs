@@ -83,11 +83,7 @@ impl Publication {
         }
 
         let queues = &routing.publication.queues;
-        let is_current = if queues.has_older_controller() {
-            Box::pin(queues.check_topology()).await
-        } else {
-            Box::pin(queues.check_image_after(received)).await
-        };
+        let is_current = Box::pin(queues.check_image_after(received)).await;
         Ok(Routing { is_doubtful: !is_current, ..routing.publication.route_at_once()? })
     }
 
