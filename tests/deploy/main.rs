@@ -42,9 +42,20 @@ fn dev_rejects_unsafe_options_and_bad_files() {
 }
 
 #[test]
-#[ignore = "test-all: needs dpkg-dev"]
+#[ignore = "test-long: needs dpkg-dev"]
 fn packages_hold_what_they_should() {
     passes(&mut Command::new("env"), "packages.py", "contents");
+}
+
+#[test]
+#[ignore = "test-all: needs dpkg-dev"]
+fn packages_of_a_launcher_have_all_files() {
+    passes(&mut Command::new("env"), "packages.py", "launcher_contents");
+}
+
+#[test]
+fn a_binary_that_needs_a_rocksdb_library_is_not_packed() {
+    passes(&mut Command::new("env"), "packages.py", "shared_rocksdb");
 }
 
 #[test]

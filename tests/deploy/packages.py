@@ -10,14 +10,37 @@ from pathlib import Path
 from common import BINARY, DEPLOY, REPOSITORY, WORK, run, succeeds, version
 
 
-def pack() -> tuple[Path, Path]:
+def pack(binary: Path = BINARY) -> tuple[Path, Path]:
     out = WORK / "out"
-    run(DEPLOY / "package", BINARY, out)
+    run(DEPLOY / "package", binary, out)
     return next(out.glob("*.deb")), next(out.glob("*.tar.gz"))
 
 
-def contents() -> None:
-    deb, archive = pack()
+def compile_launcher(*libraries: str | Path) -> Path:
+    """Compiles a program that links the system's libraries as a release does, and runs the binary under test."""
+    launcher = WORK / "launcher"
+    source = f'#include <unistd.h>\nint main(int, char **arguments) {{ return execv("{BINARY}", arguments); }}'
+    run("g++", "-o", launcher, "-Wl,--no-as-needed", *libraries, "-x", "c++", "-", input=source)
+    return launcher
+
+
+def launcher_contents() -> None:
+    """A development build may need conda-forge's RocksDB, and then cannot be packed itself."""
+    contents(compile_launcher())
+
+
+def shared_rocksdb() -> None:
+    library = WORK / "librocksdb.so"
+    run("g++", "-shared", "-o", library, "-x", "c++", "/dev/null")
+    launcher = compile_launcher(library)
+    for command in ([DEPLOY / "package", launcher, WORK / "out"], [DEPLOY / "image", launcher]):
+        result = subprocess.run(command, capture_output=True, text=True)
+        assert result.returncode == 1 and "needs a shared RocksDB library" in result.stderr, result
+    assert not (WORK / "out").exists()
+
+
+def contents(binary: Path = BINARY) -> None:
+    deb, archive = pack(binary)
     assert run("sha256sum", "--check", "SHA256SUMS", cwd=deb.parent).count(": OK") == 3
     root = WORK / "root"
     run("dpkg-deb", "--raw-extract", deb, root)
@@ -36,7 +59,7 @@ def contents() -> None:
 
     assert run("dpkg-deb", "--field", deb, "Version") == version().replace("-", "~")
     depends = run("dpkg-deb", "--field", deb, "Depends")
-    needed = max(map(int, re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", BINARY))))
+    needed = max(map(int, re.findall(r"GLIBC_2\.(\d+)", run("readelf", "--version-info", binary))))
     assert int(re.search(r"libc6 \(>= 2\.(\d+)", depends)[1]) >= needed and "libstdc++6" in depends, depends
     assert run("dpkg-deb", "--field", deb, "Recommends") == "ca-certificates"
 
