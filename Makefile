@@ -1,5 +1,5 @@
 # The two commands of the README are `make dev` and `make test`; both install what they need.
-# CARGO_TARGET_DIR and FLOTILLA_CACHE are honoured; the RocksDB library is built once per machine (deploy/rocksdb-static).
+# CARGO_TARGET_DIR and FLOTILLA_CACHE are honoured; the RocksDB library is provided once per machine (deploy/rocksdb).
 SHELL := /bin/bash
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 CACHE = $(or $(FLOTILLA_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/flotilla)
@@ -8,26 +8,32 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build package image manifests release check unit test test-rest test-all test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-headlines bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build build-times package image manifests release check unit test test-rest test-all test-upgrade test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-headlines bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
 	@deploy/bootstrap test
 	@tests/clients/run --python -c pass # installs the Python clients
 
-# Cargo would compile RocksDB too, but without showing progress.
+# Cargo would provide RocksDB too, but without showing progress.
 rocksdb:
 	@deploy/bootstrap build
-	@deploy/rocksdb-static > /dev/null
+	@deploy/rocksdb debug > /dev/null
 
 build:
 	@deploy/bootstrap build
 	@deploy/build release
 
+# Runs the build that the tests use. OPTIMIZED=1 chooses an optimized build that is incremental too.
 dev:
 	@deploy/bootstrap build
-	@deploy/build quick
+	@deploy/build $(if $(filter-out 0,$(OPTIMIZED)),optimized,dev)
 	@$(TARGET)/quick/flotilla dev $(ARGS)
+
+# The CPU time and the code size of each crate, in a new clone. ARGS=--help lists the builds that it can measure.
+build-times:
+	@deploy/bootstrap test
+	@deploy/build-times $(ARGS)
 
 # docs/install.md describes these. BINARY=path takes a ready binary instead of building one.
 PACKED = $(or $(BINARY),$(TARGET)/release/flotilla)
@@ -58,22 +64,17 @@ lint:
 	@deploy/bootstrap check
 	tests/tidy/lint
 
-# The fuzz crates use the product's versions of all shared dependencies. Cargo adds libFuzzer to this copy.
-tests/fuzz/Cargo.lock: Cargo.lock
-	cp $< $@
-
-# The formatter, the linters, the API documentation, the fuzz targets and the rules of tests/tidy. Changes no source file.
-# With --examples, `cargo doc` resolves features as Clippy does, and reuses the dependencies that Clippy has checked.
-check: rocksdb lint tests/fuzz/Cargo.lock
+# The formatter, the linters, the documentation of the two public libraries and the rules of tests/tidy. Changes no source
+# file. Clippy links nothing, so one run covers `sim` too. `sim` and `test-features` have no library to document: naming
+# them makes `cargo doc` choose Clippy's features, and reuse the dependencies that Clippy has checked.
+check: rocksdb lint
 	cargo fmt --all --check
-	@cargo clippy --locked $(PRODUCT) --all-targets -- -D warnings
-	cargo clippy --locked -p sim -p flotilla-embedded --no-default-features --features flotilla-embedded/temporary --all-targets -- -D warnings
-	RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --keep-going $(PRODUCT) --lib --examples
-	cargo check --manifest-path tests/fuzz/Cargo.toml --target-dir "$(TARGET)"
+	cargo clippy --locked --workspace --all-targets -- -D warnings
+	RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --keep-going --lib -p flotilla -p flotilla-embedded -p sim -p test-features
 	cargo test --locked --quiet $(PRODUCT) --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.
-# P=core tests one package, named by its folder.
+# P=core builds and tests one package, named by its directory.
 PACKAGE = $(if $(wildcard node/$(P)/Cargo.toml),flotilla-$(P),$(P))
 unit: rocksdb
 	@deploy/bootstrap unit
@@ -82,21 +83,22 @@ unit: rocksdb
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
 # test: the unit tests, a real client of each protocol, a rebalance, kills under load and the README's commands.
 # test-rest: the other integration tests, the doc tests and the simulation. test-all: both.
-test test-rest test-all: rocksdb
+# test-upgrade: rolling upgrades from the binary of the previous release, which is compiled once per machine.
+test test-rest test-all test-upgrade: rocksdb
 	@deploy/bootstrap test
 	@deploy/test $@ $(T)
 
-# test-all with the full counts, and the packages on real systems, on the build that users have.
+# test-all and test-upgrade with the full counts, and the packages on real systems, on the build that users have.
 test-long: build
 	@deploy/bootstrap test
 	@deploy/bootstrap long
 	@FLOTILLA_LONG=1 FLOTILLA_BIN=$(abspath $(TARGET))/release/flotilla deploy/test $@ $(T)
 
-verify: check test-all
+verify: check test-all test-upgrade
 
 fix:
 	cargo fmt --all
-	@cargo clippy --fix --allow-dirty --allow-staged $(PRODUCT) --all-targets
+	@cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
 
 bench: build
 	@$(TARGET)/release/flotilla bench produce --dev --seconds 10 --batch 16KiB --acks all -o json

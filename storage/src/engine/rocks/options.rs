@@ -256,6 +256,26 @@ mod tests {
         assert!(wait_closed(folder.path(), std::time::Duration::from_secs(30)));
     }
 
+    /// The prebuilt RocksDB of a development build compresses by default, with codecs that a release build lacks.
+    #[test]
+    fn no_table_is_compressed() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), RocksOptions::default()).unwrap();
+        drop(engine);
+        assert!(wait_closed(directory.path(), std::time::Duration::from_secs(30)));
+
+        let files = std::fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
+        let newest = files.filter(|path| path.to_string_lossy().contains("/OPTIONS-")).max().unwrap();
+        let text = std::fs::read_to_string(newest).unwrap();
+        let families: Vec<_> = text.split("[CFOptions ").skip(1).collect();
+        assert_eq!(families.len(), 3);
+        for family in families {
+            assert!(family.contains(" compression=kNoCompression"), "{family}");
+            assert!(family.contains(" blob_compression_type=kNoCompression"), "{family}");
+            assert!(family.contains(" bottommost_compression=kDisableCompressionOption"), "{family}");
+        }
+    }
+
     #[test]
     fn a_row_that_is_not_there_does_not_cost_its_neighbour() {
         let folder = tempfile::tempdir().unwrap();
