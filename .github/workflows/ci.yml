@@ -21,10 +21,14 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --privileged --init
+    env:
+      FLOTILLA_CACHE: /var/cache/flotilla
+      # Only the dependencies are cached, so incremental compilation would gain nothing.
+      CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade tests build the previous release from its commit.
+          # A test reads the sample configs of earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
@@ -35,4 +39,19 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install
+      # The downloaded and compiled crates, RocksDB, the test tools and the clients.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            /var/cache/flotilla
+          key: >-
+            dependencies-${{ hashFiles('rust-toolchain.toml', 'Cargo.*', 'deploy/bootstrap', 'deploy/rocksdb*',
+            'tests/clients/**') }}
+          restore-keys: dependencies-
       - run: .ci/run
+      - name: Keep Flotilla's own crates out of the cache
+        run: |
+          export CARGO_TARGET_DIR=$FLOTILLA_CACHE/ci/target
+          cargo clean --workspace
+          cargo clean --workspace --profile sim
