@@ -12,7 +12,11 @@ use crate::backups::{command, restore, run, unpack};
 use crate::set::{NODES, Open, SETTINGS, Set, succeeded};
 
 /// Each stored archive, and the release whose killed nodes it copies.
-const STORED: [(&str, &str); 2] = [("archive-format-1.tar.xz", "95145a06"), ("428b092b/archive.tar.xz", "428b092b")];
+const STORED: [(&str, &str); 3] = [
+    ("archive-format-1.tar.xz", "95145a06"),
+    ("428b092b/archive.tar.xz", "428b092b"),
+    ("dc570727/archive.tar.xz", "dc570727"),
+];
 const KEY: &str = "this key seals the stored archives, and is no secret";
 /// A point follows each of these records of the topic `joined`, so that its log lies in several packs.
 const RECORDS: [&str; 3] = ["first\n", "second\n", "third\n"];

@@ -8,16 +8,17 @@ use harness::{Server, Servers, binary, repository};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::set::{NODES, Open, Set, TOKEN, succeeded};
+use crate::set::{NODES, Open, SECRET, Set, TOKEN, publish_issuer_keys, succeeded};
 use crate::told::lacks;
 use crate::{ONE_AT_A_TIME, READY_WITHIN};
 
 /// Each stored backup, and the release whose killed nodes it copies.
-const STORED: [(&str, &str); 4] = [
+const STORED: [(&str, &str); 5] = [
     ("backup-format-1.tar.xz", "8b48b01"),
     ("dcd32d8/backup.tar.xz", "dcd32d8"),
     ("95145a06/backup.tar.xz", "95145a06"),
     ("428b092b/backup.tar.xz", "428b092b"),
+    ("dc570727/backup.tar.xz", "dc570727"),
 ];
 
 #[test]
@@ -97,7 +98,11 @@ pub fn take(set: &Set) -> TempDir {
 
 /// Starts a cluster on a backup, and waits until clients read what a set has `told`.
 pub fn restore(backup: &Path, mut told: Value) -> Open {
-    let servers = Servers::new(NODES, &[]);
+    // level6.py enforces authorization for a moment, which needs a secret.
+    let has_level_6 = told["holds"].get("migrations").is_some();
+    let settings: &[&str] = if has_level_6 { &[SECRET] } else { &[] };
+    let servers = Servers::new(NODES, settings);
+    publish_issuer_keys(&servers);
     run(Command::new(binary()).arg("restore").arg(backup).arg(servers.home.path()));
     let cluster = told["holds"]["cluster"].as_object_mut().expect("an object");
     cluster.retain(|name, _| !["id", "nodes", "operations", "reassignments"].contains(&name.as_str()));
@@ -116,6 +121,9 @@ pub fn restore(backup: &Path, mut told: Value) -> Open {
     open.await_same(&told["holds"]);
     if has_transactions {
         open.run("level5.py", &["restored"]);
+    }
+    if has_level_6 {
+        open.run("level6.py", &["restored"]);
     }
     open
 }

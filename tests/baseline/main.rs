@@ -5,6 +5,8 @@
 
 mod archives;
 mod backups;
+mod expiry;
+mod init;
 mod make;
 mod set;
 mod told;
@@ -13,13 +15,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use harness::{Server, Servers, redis};
-use set::{NODES, Open, SECRET, SETTINGS, Set};
+use set::{NODES, Open, SECRET, SETTINGS, Set, run_with_source};
 use told::{common, lacks};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Time for dead letters in flight to arrive and for leaders to be elected, after which the data must match.
 const SAME_WITHIN: Duration = Duration::from_secs(60);
-/// Twice the TTL that client/ttls.py gives to keys, streams and messages.
+/// Twice the TTL that client/ttls.py gives to keys, streams and messages, and twice the backoff of client/level6.py.
 const AFTER_TTLS_SECONDS: i64 = 2 * 24 * 3600;
 
 /// Three nodes keep two cores busy.
@@ -43,8 +45,14 @@ fn folders_of_a_cluster_that_was_never_finalized_open_whole() {
 #[test]
 fn stored_ttls_expire() {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let set = Set::new("428b092b", "killed");
-    Open::copy_on(&set.archive(), set.day() + AFTER_TTLS_SECONDS).run("level5.py", &["expired"]);
+    for release in ["428b092b", "dc570727"] {
+        let set = Set::new(release, "killed");
+        let open = Open::copy_on(&set.archive(), set.day() + AFTER_TTLS_SECONDS);
+        open.run("level5.py", &["expired"]);
+        if set.level() >= 6 {
+            open.run("level6.py", &["expired"]);
+        }
+    }
 }
 
 /// Opens the folders of every release with this `ending`, then stops each node with `end` and restarts it.
@@ -64,7 +72,7 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
         if set.level() < 4 {
             streams_wait_for_finalize(&open);
         }
-        open.run("go_on.py", &[]);
+        run_with_source(&open.servers, open.start_source(set.day()).as_ref(), "go_on.py", &[]);
         redis::run(open.servers.nodes[0].redis(), "XADD new-stream * a 1; XGROUP CREATE new-stream workers 0");
         let before = open.read();
         for id in open.servers.ids() {

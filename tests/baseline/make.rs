@@ -7,9 +7,11 @@ use std::time::Duration;
 use harness::{PORTS, Server, Servers};
 use serde_json::{Value, json};
 
-use crate::set::{NODES, Open, SECRET, Set, prepare, run, succeeded, today};
+use crate::set::{
+    NODES, Open, SECRET, SOURCE, Set, prepare, publish_issuer_keys, run, run_with_source, succeeded, today,
+};
 use crate::told::common;
-use crate::{READY_WITHIN, archives, backups};
+use crate::{READY_WITHIN, archives, backups, expiry, init};
 
 /// Outside the ports of other tests, because the nodes of a copy first dial each other at these stored addresses.
 const FIRST_PORT: u16 = 31_100;
@@ -30,11 +32,9 @@ const CALM: Duration = Duration::from_secs(4);
 #[test]
 #[ignore = "not a test: tests/baseline/make runs it"]
 fn write_the_folders_of_a_release() {
-    let release = std::env::var("FLOTILLA_RELEASE").expect("FLOTILLA_RELEASE names the release");
     let previous = std::env::var("FLOTILLA_PREVIOUS_RELEASE").expect("FLOTILLA_PREVIOUS_RELEASE names the one before");
-    let [stopped, killed, unfinalized] = ["stopped", "killed", "unfinalized"].map(|kind| Set::new(&release, kind));
+    let [stopped, killed, unfinalized] = ["stopped", "killed", "unfinalized"].map(new_set);
     let folder = stopped.archive().with_file_name("");
-    std::fs::create_dir(&folder).expect("the release has no folder yet: what is stored is never changed");
 
     store(&stopped, fill(Server::terminate));
     store(&killed, fill(Server::kill));
@@ -48,11 +48,42 @@ fn write_the_folders_of_a_release() {
     archives::write(&killed, &folder.join("archive.tar.xz"));
 }
 
+#[test]
+#[ignore = "not a test: tests/baseline/make runs it"]
+fn write_a_node_of_flotilla_init() {
+    store_single_node(&new_set("init"), &init::fill());
+}
+
+#[test]
+#[ignore = "not a test: tests/baseline/make runs it"]
+fn write_a_node_with_expired_ids() {
+    store_single_node(&new_set("expiry"), &expiry::fill());
+}
+
+fn new_set(kind: &str) -> Set {
+    let release = std::env::var("FLOTILLA_RELEASE").expect("FLOTILLA_RELEASE names the release");
+    let set = Set::new(&release, kind);
+    assert!(!set.archive().exists(), "{} exists, and what is stored is never changed", set.name);
+    std::fs::create_dir_all(set.archive().with_file_name("")).expect("a directory");
+    set
+}
+
+/// The test of such a node knows what the node holds, so the page has only the day.
+fn store_single_node(set: &Set, servers: &Servers) {
+    pack(servers, set);
+    write_page(set, &json!({ "day": day_of(servers) }));
+}
+
+/// The time of the nodes' clocks, in seconds since 1970.
+fn day_of(servers: &Servers) -> i64 {
+    let shift: i64 = servers.nodes[0].environment["CLOCK_SHIFT"].parse().expect("a number of seconds");
+    today() + shift
+}
+
 /// Archives the folders of stopped nodes, and records what clients can read from them.
 fn store(set: &Set, servers: Servers) {
     pack(&servers, set);
-    let shift: i64 = servers.nodes[0].environment["CLOCK_SHIFT"].parse().expect("a number of seconds");
-    let day = today() + shift;
+    let day = day_of(&servers);
 
     // Records written after the folders are opened carry the time and the leader epoch of that opening.
     let [one, other] = [0, LATER_SECONDS].map(|later| calm(&Open::copy_on(&set.archive(), day + later)));
@@ -60,8 +91,11 @@ fn store(set: &Set, servers: Servers) {
     let mut holds = common(one, &other, "", &mut dropped);
     forget_epochs(&mut holds);
     println!("left out, since it differs from run to run:\n{}", dropped.join("\n"));
+    write_page(set, &json!({ "day": day, "holds": holds }));
+}
 
-    let text = serde_json::to_string_pretty(&json!({ "day": day, "holds": holds })).expect("JSON");
+fn write_page(set: &Set, page: &Value) {
+    let text = serde_json::to_string_pretty(page).expect("JSON");
     let uncompressed = set.page().with_extension("");
     std::fs::write(&uncompressed, text + "\n").expect("the page is written");
     backups::run(Command::new("xz").arg("-9e").arg(uncompressed));
@@ -90,10 +124,11 @@ fn fill(end: fn(&mut Server)) -> Servers {
     settings.extend([SECRET, destination.as_str()]);
 
     let mut servers = prepare(Servers::at(FIRST_PORT, NODES + 1, NODES, &settings), 0);
+    publish_issuer_keys(&servers);
     (1..=3).for_each(|id| servers.start(id));
     let fourth = servers.nodes.pop().expect("the node that comes later");
     servers.ready_within(READY_WITHIN);
-    run(&servers, "fill.py", &["begin"]);
+    begin(&servers);
     servers.nodes.push(fourth);
     come_and_go(&mut servers);
 
@@ -103,6 +138,16 @@ fn fill(end: fn(&mut Server)) -> Servers {
     end(servers.node(2));
     end(servers.node(1));
     servers
+}
+
+/// Runs the first step, which starts migrations, and keeps the data directory of their source.
+fn begin(servers: &Servers) {
+    let mut source = Open::start(Servers::new(1, &SETTINGS), today());
+    run_with_source(servers, Some(&source), "fill.py", &["begin"]);
+
+    let node = source.servers.node(1);
+    node.terminate();
+    std::fs::rename(&node.data, servers.home.path().join(SOURCE)).expect("the directory moves");
 }
 
 /// Runs on the folders of the previous release, adds to them, and stops in order.
@@ -134,12 +179,16 @@ fn come_and_go(servers: &mut Servers) {
     run(servers, "fill.py", &["remove"]);
 }
 
-/// Archives the folders without RocksDB's text logs.
+/// Archives all directories in the servers' home, without RocksDB's text logs.
 fn pack(servers: &Servers, set: &Set) {
+    let entries = std::fs::read_dir(servers.home.path()).expect("a directory").map(|entry| entry.expect("an entry"));
+    let mut names: Vec<_> = entries.filter(|entry| entry.path().is_dir()).map(|entry| entry.file_name()).collect();
+    names.sort_unstable();
+
     let mut tar = Command::new("tar");
     tar.env("XZ_OPT", "-9e").args(["-cJf"]).arg(set.archive()).arg("-C").arg(servers.home.path());
     tar.args(["--sparse", "--sort=name", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.old.*"]);
-    let packed = tar.args((1..=NODES).map(|id| format!("node-{id}"))).output().expect("tar runs");
+    let packed = tar.args(names).output().expect("tar runs");
     succeeded("tar", &packed);
 }
 

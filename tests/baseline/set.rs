@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use harness::{Server, Servers, clock, repository};
+use harness::{Server, Servers, binary, clock, repository};
 use serde_json::Value;
 
 use crate::told::{lacks, with_floors, with_lags, without_deleted};
@@ -18,10 +18,14 @@ pub const SETTINGS: &[&str] = &["storage.memtable_bytes=1MiB"];
 pub const SECRET: &str = "cluster.secret=sixteen bytes or more";
 /// The `admin.token` of every node.
 pub const TOKEN: &str = "the-token-of-the-nodes-of-a-test";
+/// The directory in an archive that has the single node from which the cluster migrates.
+pub const SOURCE: &str = "source";
+/// The key set of the nodes' token issuer, relative to their working directory. client/tokens.py signs the tokens.
+const ISSUER_KEYS: &str = "issuer-keys.json";
 /// The most differences that a failure shows.
 const SHOWN: usize = 40;
 
-/// Folders of three nodes in one archive, and beside it what clients could read from them.
+/// Folders of nodes in one archive, and beside it what clients could read from them.
 pub struct Set {
     /// `RELEASE/ENDING`.
     pub name: String,
@@ -102,6 +106,17 @@ impl Open {
         Self { servers }
     }
 
+    /// Starts the source of the cluster's migrations, if the archive has one.
+    pub fn start_source(&self, day: i64) -> Option<Self> {
+        let stored = self.servers.home.path().join(SOURCE);
+        if !stored.exists() {
+            return None;
+        }
+        let source = Servers::new(1, SETTINGS);
+        std::fs::rename(stored, &source.nodes[0].data).expect("the directory replaces an empty one");
+        Some(Self::start(source, day))
+    }
+
     /// Runs one of the programs in `client` against the cluster; gives what it prints.
     pub fn run(&self, program: &str, arguments: &[&str]) -> String {
         run(&self.servers, program, arguments)
@@ -127,14 +142,27 @@ impl Open {
     }
 }
 
-/// Gives the nodes what the programs in `client` need: all ports, the token, and clocks that are `shift` seconds off.
+/// Gives the nodes what the programs in `client` need: all ports, the admin token, an issuer of tokens, and clocks that
+/// are `shift` seconds off.
 pub fn prepare(mut servers: Servers, shift: i64) -> Servers {
     let ids = servers.ids();
     clock::turn(&mut servers, &ids, shift);
+    let home = servers.home.path().display().to_string();
     for node in &mut servers.nodes {
-        node.environment.insert("FLOTILLA__ADMIN__TOKEN", TOKEN.to_owned());
+        node.launcher.extend(["env".to_owned(), "-C".to_owned(), home.clone()]);
+        node.environment.extend([
+            ("FLOTILLA__ADMIN__TOKEN", TOKEN.to_owned()),
+            ("FLOTILLA__OAUTH__CORP__ISSUER", "https://issuer.invalid".to_owned()),
+            ("FLOTILLA__OAUTH__CORP__AUDIENCE", "flotilla".to_owned()),
+            ("FLOTILLA__OAUTH__CORP__KEYS", ISSUER_KEYS.to_owned()),
+        ]);
     }
     servers.with_redis().with_nats()
+}
+
+/// Lets new nodes fetch the issuer's keys. Other nodes must use the keys that their data directories have stored.
+pub fn publish_issuer_keys(servers: &Servers) {
+    std::fs::copy(stored().join("client").join(ISSUER_KEYS), servers.home.path().join(ISSUER_KEYS)).expect("a file");
 }
 
 /// Seconds since 1970.
@@ -144,6 +172,11 @@ pub fn today() -> i64 {
 
 /// Runs one of the programs in `client` against these servers; gives what it prints.
 pub fn run(servers: &Servers, program: &str, arguments: &[&str]) -> String {
+    run_with_source(servers, None, program, arguments)
+}
+
+/// Like [`run`], for a program that migrates from `source`.
+pub fn run_with_source(servers: &Servers, source: Option<&Open>, program: &str, arguments: &[&str]) -> String {
     let mut command = Command::new(repository().join("tests/clients/run"));
     command.arg("--python").arg(stored().join("client").join(program)).args(arguments);
     command.envs([
@@ -154,7 +187,15 @@ pub fn run(servers: &Servers, program: &str, arguments: &[&str]) -> String {
         ("FLOTILLA_NATS", servers.addresses(Server::nats)),
         ("FLOTILLA_TOKEN", TOKEN.to_owned()),
     ]);
-    command.env("CLOCK_SHIFT", &servers.nodes[0].environment["CLOCK_SHIFT"]);
+    command.env("FLOTILLA_BIN", binary()).env("CLOCK_SHIFT", &servers.nodes[0].environment["CLOCK_SHIFT"]);
+    if let Some(source) = source {
+        let node = &source.servers.nodes[0];
+        command.envs([
+            ("SOURCE_KAFKA", node.kafka().to_string()),
+            ("SOURCE_NATS", node.nats().to_string()),
+            ("SOURCE_REDIS", node.redis().to_string()),
+        ]);
+    }
     let output = command.output().expect("tests/clients/run starts");
     succeeded(program, &output);
     String::from_utf8(output.stdout).expect("the program prints text")

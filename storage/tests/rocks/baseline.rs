@@ -46,7 +46,7 @@ const LEDGER_ROWS: [u8; 3] = [15, 16, 17];
 /// The variant number of ExpireProducers, in a stream batch of one command.
 const EXPIRE_PRODUCERS: [u8; 2] = [1, 17];
 /// Level 6 adds these fields and variants to named values, which are JSON. Snapshots count as rows.
-const IN_ROWS_OF_LEVEL_6: [&str; 15] = [
+const IN_ROWS_OF_LEVEL_6: [&str; 14] = [
     "issuer-keys:",
     r#""MaxDiskBytes""#,
     r#""topic_prefix":"#,
@@ -61,7 +61,6 @@ const IN_ROWS_OF_LEVEL_6: [&str; 15] = [
     r#""phase":"Frozen""#,
     r#""phase":"Released""#,
     r#""backoff":"#,
-    r#""adjusts_pending":true"#,
 ];
 const IN_ENTRIES_OF_LEVEL_6: [&str; 12] = [
     r#""MaxDiskBytes""#,
@@ -156,6 +155,9 @@ impl Found {
         assert_eq!(self.codecs, BTreeSet::from(CODECS), "codecs of {set}");
         assert_eq!(lacks(&self.append_versions, &APPENDS_OF_LEVEL_6), [0_u8; 0], "versions of appends in {set}");
         assert_eq!(lacks(&self.stream_rows, &LEDGER_ROWS), [0_u8; 0], "rows of ledgers in {set}");
+        // A node must find one user in the controller's snapshot, and the other only by replaying the log.
+        assert!(self.row_text.contains("service-in-snapshot"), "the controller's snapshot in {set} is too early");
+        assert!(!self.row_text.contains("service-in-log"), "the controller's snapshot in {set} is too late");
         for text in IN_ROWS_OF_LEVEL_6 {
             assert!(self.row_text.contains(text), "no row of {set} has {text}");
         }

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import jetstream
 import level4
 import level5
+import level6
 import redis_streams
 import share_groups
 import transactions
@@ -17,8 +18,9 @@ from fill_queues import await_standing, publish, queue, queues, standing, take
 from fill_topics import add_partitions, alter, append, batch, create, delete, move, moved, new_producer, replace_configs, some, topics
 from read import reassignments
 
-# More than the entries after which the controller takes a snapshot, and those that it keeps behind it.
-COMMANDS = 2_200
+# The controller takes a snapshot after every 1,000 entries, and keeps 1,000 behind it. With the earlier entries, these
+# must pass the second snapshot, and all later entries must stay below the third. storage/tests/rocks/baseline.rs checks it.
+COMMANDS = 1_800
 # So little that a new replica does not catch up.
 TRICKLE = "1"
 
@@ -58,12 +60,12 @@ def for_ever() -> None:
         transaction_max_timeout_ms=str(LONGEST_MS),
         transactional_id_expiration_ms=str(LONGEST_MS),
     )
-    set_settings(2, message_max_bytes="2000000")
 
 
 def begin() -> None:
     """Settings, everything that clients make, and a controller that has a snapshot behind it."""
     for_ever()
+    set_settings(2, message_max_bytes="2000000")
     commands()
     topics()
     queues()
@@ -71,12 +73,14 @@ def begin() -> None:
     level3(IN_SNAPSHOT)
     level4.fill(IN_SNAPSHOT)
     level5.fill(IN_SNAPSHOT)
+    level6.fill(IN_SNAPSHOT)
     groups()
     with ThreadPoolExecutor(16) as threads:
         list(threads.map(lambda _: eventually(set_features), range(COMMANDS)))
     level3(IN_LOG)
     level4.fill(IN_LOG)
     level5.fill(IN_LOG)
+    level6.fill(IN_LOG)
 
 
 def finished(operation: int | None) -> None:
@@ -132,7 +136,7 @@ def pause() -> None:
 
 
 def last() -> None:
-    """Node 3 is gone: dead letters and a commit marker wait for it, a member joins, and share groups hold records."""
+    """Node 3 is gone: dead letters and commit markers wait for it, a member joins, and share groups hold records."""
     eventually(lambda: Metadata().leader("near", 0))
     connection = eventually(amqp)
     channel = connection.channel()

@@ -17,7 +17,7 @@ from cluster import ADMIN, TOPIC, Metadata, ask, ask_any, batch, eventually, goo
 
 FOREVER = str(2**63 - 1)
 SET = 0
-OUT_OF_ORDER_SEQUENCE = 45
+NOT_ENOUGH_REPLICAS, OUT_OF_ORDER_SEQUENCE, STORAGE_ERROR = 19, 45, 56
 Record = tuple[int, bytes | None, bytes | None, list[tuple[str, bytes]]]
 
 
@@ -147,7 +147,7 @@ def plain() -> None:
 
 def large() -> None:
     """Commits of so much that the value log takes them."""
-    create("large", 1)
+    create("large", 1, compression_type="uncompressed")
     for number in range(6):
         append("large", 0, batch(some(3, 60_000, 0, f"large {number}")))
 

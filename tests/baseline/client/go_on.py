@@ -9,6 +9,7 @@ from kafka.protocol.consumer import HeartbeatRequest
 import jetstream
 import level4
 import level5
+import level6
 from cluster import Metadata, amqp, ask, batch, coordinator, eventually, good, holds, http, storage_version
 from fill import finished
 from fill_groups import commit, in_shard
@@ -86,7 +87,9 @@ def queue_on() -> None:
 
 def finalize() -> None:
     """Raises the storage level to the highest of this build."""
-    http("POST", "/v1/features", {"set": {"storage.version": storage_version()["max"]}})
+    newest = storage_version()["max"]
+    http("POST", "/v1/features", {"set": {"storage.version": newest}})
+    assert storage_version()["level"] == newest
 
 
 def declare_on() -> None:
@@ -138,6 +141,8 @@ def use_features(stored_level: int, name: str) -> None:
         level4.go_on(name)
     if stored_level >= 5:
         level5.go_on(name)
+    if stored_level >= 6:
+        level6.go_on(name)
 
 
 if __name__ == "__main__":
@@ -146,7 +151,7 @@ if __name__ == "__main__":
     queues = {row["topic"] for row in http("GET", "/v1/queues")}
     for name, topic in eventually(Metadata).topics.items():
         for part in topic.partitions:
-            if name not in queues:
+            if name not in queues and not name.startswith(level6.READ_ONLY):
                 write(name, part.partition_index)
     produce_on()
     consume_on()

@@ -70,11 +70,13 @@ def fill(name: str) -> None:
 
 def read() -> dict[str, Any]:
     archive = eventually(lambda: http("GET", "/v1/archive"))
+    quotas = eventually(lambda: as_owner("GET", "/v1/quotas"))
     return {
         **transactions.read(),
         **ttls.read(),
         "share_groups": share_groups.read(),
-        "quotas": eventually(lambda: as_owner("GET", "/v1/quotas")),
+        # The usage of a disk quota is measured, not stored. level6.py checks it.
+        "quotas": [{key: row[key] for key in ("entity", "quotas")} for row in quotas],
         "archive": {key: archive[key] for key in ("enabled", "every_ms", "keep_ms")},
     }
 

@@ -16,6 +16,7 @@ from kafka.record.memory_records import MemoryRecords
 
 import level4
 import level5
+import level6
 from cluster import BOOTSTRAP, BROKER, CLIENT_METRICS, GROUP, TOPIC, Metadata, Passing, ask, ask_any, coordinator, eventually, good, holds, http, on_leader, storage_version
 from fill_level3 import IN_LOG, IN_SNAPSHOT
 from transactions import UNMARKED
@@ -154,7 +155,7 @@ def topics() -> dict[str, Any]:
     found = {}
     for name, topic in sorted(eventually(Metadata).topics.items()):
         if name == UNMARKED:
-            # Its marker has the time and the coordinator epoch of this run. transactions.py reads its record.
+            # Its markers have the time and the coordinator epoch of this run. transactions.py reads its records.
             continue
         parts = sorted((part.partition_index, sorted(part.replica_nodes)) for part in topic.partitions)
         found[name] = {"configs": configs(name), "partitions": [partition(name, *part) for part in parts]}
@@ -305,6 +306,8 @@ def everything() -> dict[str, Any]:
         found |= level4.read()
     if level >= 5:
         found |= level5.read()
+    if level >= 6:
+        found |= level6.read()
     return found
 
 

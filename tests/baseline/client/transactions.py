@@ -18,17 +18,19 @@ from kafka.protocol.producer import (
 
 from cluster import BOOTSTRAP, PATIENCE_SECONDS, Metadata, ask, batch, coordinator, eventually, good, holds, http, now_ms
 from fill_groups import LONGEST_MS, commit, coordinated
-from fill_level3 import IN_LOG
+from fill_level3 import IN_LOG, IN_SNAPSHOT
 from fill_queues import await_standing
 from fill_topics import append, create
 from level4 import consume
 
-INVALID_PRODUCER_ID_MAPPING, UNSTABLE_OFFSET_COMMIT, PRODUCER_FENCED = 49, 88, 90
+INVALID_PRODUCER_ID_MAPPING, CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT, PRODUCER_FENCED = 49, 51, 88, 90
 PREFIXES = ("ended-", "ongoing-")
 # The topic whose offsets the transactions commit.
 SOURCE = "plain"
 # A transactional id, and a topic whose only replica is on node 3.
 UNMARKED = "ended-without-marker"
+# A transactional id whose open transaction overlaps the markers of the previous one (storage level 6), and its topic.
+OVERLAPPING = "ongoing-overlap"
 
 
 class Producer:
@@ -68,11 +70,15 @@ class Producer:
         self.sequences = Counter(partition["topic"] for partition in stored["partitions"])
         return self
 
+    def add(self, topics: list[str]) -> list[int]:
+        """Returns the error code of each topic."""
+        response = self.ask(AddPartitionsToTxnRequest, 3, v3_and_below_topics=[(topic, [0]) for topic in topics])
+        return [result.results_by_partition[0].partition_error_code for result in response.results_by_topic_v3_and_below]
+
     def send(self, topics: list[str], value: str) -> None:
         def add() -> None:
-            response = self.ask(AddPartitionsToTxnRequest, 3, v3_and_below_topics=[(topic, [0]) for topic in topics])
-            for result in response.results_by_topic_v3_and_below:
-                good(result.results_by_partition[0].partition_error_code, f"AddPartitionsToTxn of {self.name}")
+            for code in self.add(topics):
+                good(code, f"AddPartitionsToTxn of {self.name}")
 
         if not self.is_implicit:
             eventually(add)
@@ -147,22 +153,38 @@ def write_to_node_3() -> None:
     create(UNMARKED, 1, [3])
     Producer(UNMARKED, IN_LOG).init().send([UNMARKED], "committed")
 
+    # With offsets, the next transaction inherits the participants of this one.
+    create(OVERLAPPING)
+    producer = Producer(OVERLAPPING, IN_SNAPSHOT).init()
+    producer.send([UNMARKED], "overlapped")
+    producer.send_offset(3)
+
 
 def commit_without_node_3() -> None:
-    """Leaves a committed transaction whose marker the coordinator must still write."""
+    """Leaves two committed transactions whose markers the coordinators must still write. One has an open successor."""
     producer = Producer(UNMARKED, IN_LOG).resume()
     producer.end(commits=True)
     producer.await_state("PrepareCommit")
 
+    producer = Producer(OVERLAPPING, IN_SNAPSHOT).resume()
+    producer.end(commits=True)
 
-def read_committed(topics: list[str]) -> dict[str, list[str]]:
+    def open_successor() -> None:
+        # The request opens the transaction, although its response cannot wait long enough for the marker.
+        codes = producer.add([OVERLAPPING])
+        holds(codes == [CONCURRENT_TRANSACTIONS] and producer.describe()["state"] == "Ongoing", codes)
+
+    eventually(open_successor)
+
+
+def read_committed(topics: list[str], bootstrap: str = BOOTSTRAP) -> dict[str, list[str]]:
     """The values that a `read_committed` consumer gets, except for the records with a key that go_on.py appends."""
     if not topics:
         return {}
     config = {"enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
     values: dict[str, list[str]] = {topic: [] for topic in topics}
     unfinished = set(topics)
-    with Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "never-joined"} | config) as consumer:
+    with Consumer({"bootstrap.servers": bootstrap, "group.id": "never-joined"} | config) as consumer:
         consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING) for topic in topics])
         while unfinished:
             record = consumer.poll(PATIENCE_SECONDS)
@@ -237,6 +259,22 @@ def go_on_restored(name: str) -> None:
 
     expect("ongoing", name, ["first", "second", "plain"])
     commit_another(Producer("ongoing-commit", name).init(), name)
+
+
+def go_on_overlapping(is_restored: bool) -> None:
+    """The predecessor is committed. Its successor continues, unless a restore has aborted it."""
+    producer = Producer(OVERLAPPING, IN_SNAPSHOT).resume()
+    assert stable_offset(producer.name) == 3
+    if is_restored:
+        producer.await_state("CompleteAbort")
+        producer.init()
+
+    producer.sequences.clear()
+    producer.send([OVERLAPPING], "successor")
+    producer.end(commits=True)
+    producer.await_state("CompleteCommit")
+    found = read_committed([UNMARKED, OVERLAPPING])
+    assert found == {UNMARKED: ["committed", "overlapped"], OVERLAPPING: ["successor"]}, found
 
 
 def commit_another(producer: Producer, name: str) -> None:
