@@ -112,14 +112,15 @@ async fn introduce(io: &mut Stream, directory: &Directory, lane: Lane) -> io::Re
     write(io, HELLO, &Proof::of(directory.secret(), Side::Caller, &covered)).await?;
     write_starts(io, directory, &hello).await?;
 
-    if let Err(refusal) = read::<Verdict>(io, HELLO).await? {
+    // Without a common format there is no TLS, so the verdict could be forged and must have no effect.
+    let verdict = read::<Verdict>(io, HELLO).await?;
+    directory.format_with(&hello).map_err(|error| refused(&error.to_string()))?;
+    if let Err(refusal) = verdict {
         match &refusal {
             PeerRejection::OldCopy(reason) => directory.condemn(reason.clone()),
             PeerRejection::Forked(reason) => directory.note_fork(&hello, reason),
             PeerRejection::Stranger(_) => {}
         }
-        // The refusal of an older release does not name the version to upgrade to.
-        directory.format_with(&hello).map_err(|error| refused(&error.to_string()))?;
         return Err(refused(&refusal.to_string()));
     }
     let starts = read_starts(io, directory, &hello).await?;

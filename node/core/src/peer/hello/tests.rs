@@ -266,6 +266,25 @@ async fn an_older_release_can_read_its_rejection() {
 }
 
 #[tokio::test]
+async fn the_unencrypted_verdict_of_an_older_release_condemns_no_directory() {
+    let older = directory_of(1).with_formats(Formats::RELEASE_0_3).with_secret(Secret::new("a shared secret"));
+    let current = directory_of(2).with_secret(Secret::new("a shared secret"));
+    let (mut near, mut far) = Stream::pair();
+    let answering = async {
+        let theirs: Opening = read(&mut far, HELLO).await.unwrap();
+        let mine = Opening::of(&older, Lane::Append);
+        let proof = Proof::of(older.secret(), Side::Called, &transcript(&theirs, &mine));
+        write(&mut far, HELLO, &Answer::Ok((mine, proof))).await.unwrap();
+        read::<Proof>(&mut far, HELLO).await.unwrap();
+        write::<Verdict>(&mut far, HELLO, &Err(PeerRejection::OldCopy("an old copy".to_owned()))).await.unwrap();
+    };
+
+    let (called, ()) = tokio::join!(call(&mut near, &current, Lane::Append, None), answering);
+    assert!(called.unwrap_err().to_string().ends_with(UPGRADE_ADVICE));
+    assert_eq!(futures::FutureExt::now_or_never(current.condemned()), None);
+}
+
+#[tokio::test]
 async fn a_call_to_the_first_release_fails_with_the_way_to_upgrade() {
     let (mut near, mut far) = Stream::pair();
     write(&mut far, BASELINE, &Answer::Err(FormatRejection("another format".to_owned()))).await.unwrap();
