@@ -112,7 +112,15 @@ def use_disk_quotas(name: str) -> None:
         set_disk_quota({"topic-prefix": full}, 100 * QUOTA_BYTES)
         set_disk_quota({"vhost": tenant}, 100 * QUOTA_BYTES)
         eventually(publish_once)
-    assert append(full, 0, batch(some(1))) == 6
+
+    def append_once() -> int:
+        try:
+            return append(full, 0, batch(some(1)))
+        except AssertionError as error:
+            holds(not str(error).startswith(f"error {STORAGE_ERROR}:"), "the topic is still blocked")
+            raise
+
+    assert eventually(append_once) == 6
 
 
 def set_policy(number: int) -> None:
