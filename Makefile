@@ -3,6 +3,7 @@
 SHELL := /bin/bash
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 CACHE = $(or $(FLOTILLA_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/flotilla)
+export RUSTC_WRAPPER ?= $(CURDIR)/deploy/rustc
 # `sim` is built by itself: cargo unifies features across a workspace build, and the simulation must not link RocksDB.
 PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
