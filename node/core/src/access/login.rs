@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::controller::security::{Algorithm, ScramKeys};
-use model::level::Level;
 use subtle::ConstantTimeEq;
 use tokio::time::{Instant, sleep_until};
 use wire::sasl::scram::{Challenge, Greeting, ITERATIONS};
@@ -82,7 +81,7 @@ impl Access {
         let is_ignored = || !self.switches().requires_login() && self.principal(name).is_none();
         if is_ignored() && !self.image().security().users.is_empty() {
             // The user may be newer than this node's image.
-            self.is_current().await;
+            self.check_image().await;
         }
         is_ignored()
     }
@@ -143,7 +142,7 @@ impl Access {
     pub async fn certified(&self, caller: &Caller) -> Option<Principal> {
         let name = caller.certified.as_ref()?;
         if self.principal(name).is_none() {
-            self.is_current().await;
+            self.check_image().await;
         }
         self.principal(name)
     }
@@ -197,16 +196,7 @@ impl Access {
 
     pub(super) async fn catch_up_before_refusal(&self, began: Instant) -> Result<(), AccessError> {
         sleep_until(began + REFUSED_AFTER).await;
-        if self.is_current().await { Ok(()) } else { Err(AccessError::Unsure) }
-    }
-
-    /// Whether this node has heard of every user. While a node of an older build belongs to the cluster, none exists.
-    async fn is_current(&self) -> bool {
-        let image = self.image();
-        let mut levels =
-            image.nodes.values().filter_map(|node| self.peers.directory().storage_known_by(node.id, node.store));
-        let has_older_build = !image.settings.has(Level::V4) && levels.any(|level| level < Level::V4.number());
-        has_older_build || self.check_image().await
+        if self.check_image().await { Ok(()) } else { Err(AccessError::Unsure) }
     }
 
     /// Only the name of a user is logged: any other may be a password in the wrong field.

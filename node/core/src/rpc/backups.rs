@@ -97,7 +97,7 @@ pub struct ReplicaCut {
     /// `None` if the node offers only applied entries, as release 0.2.0 does.
     #[serde(default)]
     pub log_end: Option<LogEnd>,
-    /// See [`raft::backup::Cut::digest`]. Builds before peer format 18 give none.
+    /// See [`raft::backup::Cut::digest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<u64>,
 }

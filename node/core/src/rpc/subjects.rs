@@ -1,8 +1,8 @@
 //! Publish/subscribe traffic between nodes: which subjects have subscribers, and the messages for those subscribers. It
-//! requires peer format 17, and uses its own lane of the peer transport.
+//! uses its own lane of the peer transport.
 //!
-//! The head of a request is a `Batch`, and its only frame part holds the strings and payloads of the messages. From
-//! peer format 18 on, a `Supplement` may follow them in that part.
+//! The head of a request is a `Batch`, and its only frame part holds the strings and payloads of the messages. A
+//! `Supplement` may follow them in that part.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -31,8 +31,8 @@ pub enum Role {
     Member(String),
     /// Has messages for the subject's subscribers to take.
     Source(PushConsumer),
-    /// Gets the messages of a Redis channel; the interest has no virtual host and no subject. From peer format 18 on:
-    /// no client subscribes below storage level 5.
+    /// Gets the messages of a Redis channel; the interest has no virtual host and no subject. No client
+    /// subscribes below storage level 5.
     Channel(Channel),
 }
 

@@ -188,8 +188,8 @@ impl SubjectSession {
         if !subject::is_valid(subject) {
             return Err(SubjectError::Invalid);
         }
-        // A pattern is asked for with each message. A node of peer format 17 cannot do that for a member that it
-        // draws elsewhere, so in a group the pattern needs what a binding does.
+        // The permission of a pattern is checked for each message. In a queue group, the pattern needs the same
+        // permission as a binding instead.
         let key = (group.is_some() || !subject::has_wildcard(subject)).then(|| subject::binding_key(subject));
         if key.is_none() && self.access().switches().authorization != Authorization::Open {
             self.access().note_withheld(&self.caller, &self.vhost, subject, None);

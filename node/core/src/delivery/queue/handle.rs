@@ -42,7 +42,7 @@ pub(crate) struct ConsumerSync {
     pub all: bool,
     pub consumers: Vec<ConsumerState>,
     pub gone: Vec<u64>,
-    /// Additional state by consumer number. Empty if the gateway runs an older release.
+    /// Additional state by consumer number.
     pub sync_states: SyncStates,
 }
 

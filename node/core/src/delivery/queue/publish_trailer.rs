@@ -1,5 +1,5 @@
 //! The two frame parts that follow the batches of a publish request. They keep a resent message from being stored
-//! twice. Older releases send and read at most the first part.
+//! twice.
 use bytes::Bytes;
 
 use super::sync_state;

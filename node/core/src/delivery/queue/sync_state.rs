@@ -1,7 +1,7 @@
 //! Consumer state that a gateway remembers for the queue's next leader, in addition to `rpc::queues::ConsumerState`.
 //!
-//! The state travels as the only frame part of `Request::SyncConsumers` and of its response. This keeps older releases
-//! compatible: they ignore the part and send none. `publish_trailer` uses the same encoding.
+//! The state travels as the only frame part of `Request::SyncConsumers` and of its response, because the encoding of
+//! both messages cannot grow. `publish_trailer` uses the same encoding.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -40,7 +40,7 @@ pub(crate) fn to_parts(value: impl Serialize) -> Vec<Bytes> {
     vec![storage::codec::encode(&Report(value))]
 }
 
-/// Decodes the first frame part. Returns `None` if the part is invalid or missing, as it is from an older release.
+/// Decodes the first frame part. Returns `None` if the part is invalid or missing.
 pub(crate) fn from_parts<T: DeserializeOwned>(parts: &[Bytes]) -> Option<T> {
     let part = parts.first()?;
     let Report(value) = storage::codec::decode(part, part.len()).ok()?;

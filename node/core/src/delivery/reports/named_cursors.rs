@@ -128,8 +128,7 @@ impl DeliveryReports {
 
     async fn gather_selected(&self, caller: &Caller, of: Selection) -> LogReports {
         let image = self.context.image();
-        // Below storage level 4, no named cursor exists, and nodes of an older release would be counted as
-        // unresponsive.
+        // Below storage level 4, no named cursor exists.
         if image.require(Level::V4).is_err() {
             return LogReports::default();
         }

@@ -524,8 +524,8 @@ impl State {
         lost
     }
 
-    /// Applies the leader's response to a sync. `ranks` is `None` if the leader runs an older release. Returns false if
-    /// the leader has neither admitted nor rejected a new consumer, which must then be reported again.
+    /// Applies the leader's response to a sync. `ranks` is `None` if the response has none. Returns false if the
+    /// leader has neither admitted nor rejected a new consumer, which must then be reported again.
     pub(super) fn synced(&mut self, report: &SyncReport, ranks: Option<&Ranks>) -> bool {
         if self.attachment.to.is_some() && self.attachment.number == report.attachment {
             self.attachment.must_resync = false;

@@ -155,8 +155,8 @@ impl Deliveries {
             return Err(NotAdmitted::Exclusive);
         }
 
-        // A gateway on an older release reports no rank. A consumer that holds messages must have been the active
-        // consumer, so it ranks first.
+        // A gateway may have missed the response with the rank. A consumer that holds messages must have been the
+        // active consumer, so it ranks first.
         let by_holds = if state.holds.is_empty() { None } else { Some(0) };
         let rank = self.eligibility.rank(sync_state.and_then(|sync_state| sync_state.rank).or(by_holds));
         let credit = state.credit.min(CREDIT_MAX) as usize;
