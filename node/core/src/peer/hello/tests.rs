@@ -105,7 +105,7 @@ async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
     assert!(meet(&start(4)).await.is_ok(), "the right disk is back");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_nodes_that_share_the_secret_can_connect() {
     let with = |node, text| directory(node, u64::from(node) * 10, Some("c")).with_secret(Secret::new(text));
     let (near, far) = meet(with(1, "a shared secret"), with(2, "a shared secret"), Lane::Append).await;
