@@ -14,7 +14,7 @@ mod told;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use harness::{Server, Servers, redis};
+use harness::{Server, Servers, is_long, redis};
 use set::{NODES, Open, SECRET, SETTINGS, Set, run_with_source};
 use told::{common, lacks};
 
@@ -29,17 +29,17 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 #[test]
 fn folders_that_were_stopped_in_order_open_whole() {
-    open_all("stopped", Server::terminate);
+    open_all("stopped", if is_long() { Some(Server::terminate) } else { None });
 }
 
 #[test]
 fn folders_that_were_killed_open_whole() {
-    open_all("killed", Server::kill);
+    open_all("killed", Some(Server::kill));
 }
 
 #[test]
 fn folders_of_a_cluster_that_was_never_finalized_open_whole() {
-    open_all("unfinalized", Server::terminate);
+    open_all("unfinalized", if is_long() { Some(Server::terminate) } else { None });
 }
 
 #[test]
@@ -55,8 +55,9 @@ fn stored_ttls_expire() {
     }
 }
 
-/// Opens the folders of every release with this `ending`, then stops each node with `end` and restarts it.
-fn open_all(ending: &str, end: fn(&mut Server)) {
+/// Opens the folders of every release with this `ending`, and compares their data. With `end`, also writes to them, and
+/// then stops each node with `end` and restarts it. That takes most of the time, so CI does it once for each release.
+fn open_all(ending: &str, end: Option<fn(&mut Server)>) {
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let sets = Set::all(ending);
     assert!(!sets.is_empty(), "no folders are stored");
@@ -72,6 +73,8 @@ fn open_all(ending: &str, end: fn(&mut Server)) {
         if set.level() < 4 {
             streams_wait_for_finalize(&open);
         }
+        let Some(end) = end else { continue };
+
         run_with_source(&open.servers, open.start_source(set.day()).as_ref(), "go_on.py", &[]);
         redis::run(open.servers.nodes[0].redis(), "XADD new-stream * a 1; XGROUP CREATE new-stream workers 0");
         let before = open.read();

@@ -137,8 +137,9 @@ fn a_rolling_restart_moves_no_partition_for_nothing() {
     all_pass(&["--rolling", &members.to_string(), &partitions.to_string()]);
 }
 
+/// The suite compiles its own librdkafka. In CI, kcat and confluent-kafka cover that library.
 #[test]
-#[ignore = "test-all: slow"]
+#[ignore = "test-long: slow"]
 fn rdkafka_passes_its_own_tests() {
     // One of its tests reads records of 1970, which a check of retention would delete first.
     all_pass_on(Options { settings: &["storage.retention_check=1h"], ..Options::default() }, &["rdkafka"]);

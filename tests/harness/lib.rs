@@ -49,7 +49,12 @@ pub fn binary() -> PathBuf {
 
 /// Picks the `long` count under `make test-long` (FLOTILLA_LONG) and the `short` count otherwise.
 pub fn count(short: usize, long: usize) -> usize {
-    if std::env::var_os("FLOTILLA_LONG").is_some() { long } else { short }
+    if is_long() { long } else { short }
+}
+
+/// Whether the tests run as part of `make test-long`.
+pub fn is_long() -> bool {
+    std::env::var_os("FLOTILLA_LONG").is_some()
 }
 
 /// The longest time that a partition or queue may be unavailable. The long run checks the promised limit. The
