@@ -33,7 +33,7 @@ pub enum Error {
         /// The newest format this program reads.
         known: u32,
     },
-    /// The cluster refuses this folder for ever: its node was removed, or it is an old copy. The text says what to do.
+    /// The folder is marked: its node was removed, or it is an old copy or a duplicate. The text says what to do.
     #[error("{0}")]
     Condemned(String),
     /// Stored bytes are not what was written: do not serve, do not delete, rebuild this replica from its peers.

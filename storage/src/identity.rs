@@ -1,6 +1,6 @@
 //! The owner and format of a data folder, checked at every start, and the note of a clean shutdown.
 //! Invariants: a folder of another node, another cluster or a newer format is refused before anything is changed; a
-//! condemned folder is refused for ever.
+//! condemned folder is refused until its mark is lifted.
 
 use std::collections::BTreeMap;
 
@@ -128,6 +128,14 @@ pub fn condemn(engine: &dyn Engine, words: &str) -> Result<(), Error> {
     engine.write(&[Op::Put { table: Table::Meta, key: verdict_key(), parts }], true)
 }
 
+/// Reverses [`condemn`].
+///
+/// # Errors
+/// The engine's error.
+pub fn lift_mark(engine: &dyn Engine) -> Result<(), Error> {
+    engine.write(&[Op::Delete { table: Table::Meta, key: verdict_key() }], true)
+}
+
 /// The note that a node leaves at a clean shutdown.
 #[derive(Serialize, Deserialize)]
 struct CleanShutdown {
@@ -245,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condemned_folder_is_refused_for_ever() {
+    fn a_condemned_folder_is_refused_until_its_mark_is_lifted() {
         let disk = SimDisk::new(1);
         let engine = disk.open();
         claim(engine.as_ref(), &owner(1, None), StoreId(7)).unwrap();
@@ -253,6 +261,10 @@ mod tests {
         disk.crash(0);
         let refused = claim(disk.open().as_ref(), &owner(1, None), StoreId(8)).unwrap_err();
         assert!(matches!(&refused, Error::Condemned(words) if words == "an old copy"), "{refused}");
+
+        lift_mark(disk.open().as_ref()).unwrap();
+        disk.crash(0);
+        assert_eq!(claim(disk.open().as_ref(), &owner(1, None), StoreId(8)).unwrap().store, StoreId(7));
     }
 
     #[test]

@@ -54,12 +54,20 @@ pub fn start(engine: &dyn Engine, boot: u64) -> Result<Vec<Start>, Error> {
     // After a power loss the position may lag behind the recovered writes until the first sync.
     engine.sync()?;
 
-    let mut starts: Vec<Start> = read_row(engine, STARTS)?;
+    let mut starts = starts(engine)?;
     starts.push(Start { boot, synced: engine.synced() });
     starts.drain(..starts.len().saturating_sub(STARTS_MAX));
 
     engine.write(&[row(STARTS, &starts)], true)?;
     Ok(starts)
+}
+
+/// The recent starts, oldest first.
+///
+/// # Errors
+/// `Decode`, or the engine's error.
+pub fn starts(engine: &dyn Engine) -> Result<Vec<Start>, Error> {
+    read_row(engine, STARTS)
 }
 
 /// The runs as they were last written.

@@ -62,6 +62,9 @@ pub struct Options {
     /// Print the effective configuration with the source of each value, and exit
     #[arg(long)]
     print_config: bool,
+    /// If the data directory is marked as unusable, ask all other nodes whether it is current, and start if it is
+    #[arg(long)]
+    recheck: bool,
     /// Stop when the parent process closes standard input
     #[arg(long, hide = true)]
     parent_pipe: bool,
@@ -150,7 +153,7 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     }
     log_fit(&loaded, assumed, detected);
 
-    let extras = loaded.settings.extras();
+    let extras = Extras { recheck: options.recheck, ..loaded.settings.extras() };
     let Settings { mut node, workers, resources, .. } = loaded.settings;
     let files = Files::raise();
     leave_files_to_the_store(files, &mut node.limits);
@@ -167,6 +170,9 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     let is_closed = never_opened || watchdog.wait_closed(&data);
     if let Err(Error::Storage(storage::Error::Condemned(why))) = &result {
         eprintln!("error: {why}");
+        if !options.recheck {
+            eprintln!("If this is a mistake, `flotilla server --recheck` asks the other nodes to lift the mark.");
+        }
         return Ok(ExitCode::from(FOLDER_REFUSED));
     }
     result?;
@@ -233,7 +239,12 @@ async fn serve(
         opening = Some(async move { gate.open_on(requests).await });
     }
 
-    let node = Node::start(config, extras, seams, doors).await?;
+    // A recheck waits for the other nodes without a time limit.
+    let node = tokio::select! {
+        biased;
+        node = Node::start(config, extras.clone(), seams, doors) => node?,
+        () = stop.stopped(), if extras.recheck => return Ok(()),
+    };
     watchdog.observe(node.storage_stats());
     // The node holds the folder's lock, so the file is no other process's.
     if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {

@@ -105,6 +105,8 @@ pub struct Extras {
     pub buffers: resources::BufferScale,
     /// The issuers of OAuth tokens, by name.
     pub oauth: BTreeMap<String, Issuer>,
+    /// If the data directory is marked as unusable, ask the other nodes whether that was a mistake.
+    pub recheck: bool,
 }
 
 impl Extras {

@@ -9,7 +9,7 @@
 //! # Handshake
 //! Two nodes negotiate a *peer format*, the version of their protocol (ADR 016). They encrypt the connection without
 //! certificates, and bind the encryption to the cluster's secret (`hello`, ADR 020). A node rejects a peer whose data
-//! directory is an old copy, however much that copy has written since (`directory`, ADR 005). A majority that was
+//! directory is an old copy, however much that copy has written since (`identity`, ADR 005). A majority that was
 //! started from old copies therefore cannot overwrite this node's data.
 //!
 //! # Heartbeats
@@ -27,6 +27,7 @@ pub mod directory;
 pub mod frame;
 pub mod heartbeat;
 pub mod hello;
+pub mod identity;
 mod keepalive;
 pub mod link;
 pub mod listener;
@@ -134,6 +135,10 @@ impl Peers {
 
     pub fn directory(&self) -> &Arc<Directory> {
         self.connector.directory()
+    }
+
+    pub(crate) fn connector(&self) -> &Arc<Connector> {
+        &self.connector
     }
 
     fn link(&self, to: NodeId, lane: hello::Lane) -> Link {

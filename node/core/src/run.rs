@@ -10,6 +10,7 @@ mod migration_tests;
 mod parts;
 #[cfg(test)]
 mod quota_tests;
+mod recheck;
 #[cfg(test)]
 mod share_member_tests;
 #[cfg(test)]
@@ -122,7 +123,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node; it finds its cluster in the background and serves HTTP meanwhile.
+    /// Starts a node; it finds its cluster in the background and serves HTTP meanwhile. A recheck
+    /// ([`Extras::recheck`]) runs before this returns.
     ///
     /// # Errors
     /// The data folder, a listener or a certificate cannot be used.
@@ -133,7 +135,7 @@ impl Node {
         doors: Doors,
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
-            let doors::Listeners { clients, peer, addresses } =
+            let doors::Listeners { clients, mut peer, addresses } =
                 doors::bind(&config, &mut extras, seams.net.as_ref()).await?;
             let redis_address = extras.redis.bind;
             let nats_address = extras.nats.bind;
@@ -142,7 +144,10 @@ impl Node {
             let (stopper, stop) = Stop::channel();
             let (peers_stopper, peers_stop) = Stop::channel();
 
-            let store = parts::open_store(&config, &seams)?;
+            let store = parts::open_store(&config, &seams, extras.recheck)?;
+            if store.is_marked {
+                Box::pin(recheck::run(&config, &seams, &store, peer.as_mut())).await?;
+            }
             let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
             let parts = parts::build_rooms(config, extras.clone(), &seams, store, peers, &tasks, addresses)?;
             let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);

@@ -1,4 +1,5 @@
 //! Dispatches requests to the rooms: those of other nodes, and the questions that this node asks itself.
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -97,6 +98,11 @@ impl Services for NodeServices {
         self.router.verdicts().report(self.router.node()).unwrap_or_default().encode()
     }
 
+    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Hello>> {
+        let connector = self.rooms.peers.connector().clone();
+        async move { connector.inquire(&address).await.map(|testimony| testimony.hello) }.boxed()
+    }
+
     fn bootstrap(
         &self,
         from: Hello,
@@ -132,6 +138,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         }
         Question::State => Answered::State(cluster.state_here()),
         Question::NearLimits => Answered::NearLimits(Report(rooms.monitor.near_limits_here())),
+        Question::Duplicates => Answered::Duplicates(Report(rooms.peers.directory().duplicates())),
         Question::Migrations => Answered::Migrations(Report(crate::monitor::migrations_here(cluster))),
         Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
         Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),

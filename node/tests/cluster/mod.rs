@@ -11,6 +11,7 @@ mod digests;
 mod forks;
 mod forming;
 mod hung_disks;
+mod identity;
 mod inspecting;
 mod lag;
 mod markers;

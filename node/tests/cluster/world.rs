@@ -12,7 +12,7 @@ use model::controller::{Command, CreateTopics, NewTopic, Outcome};
 use node::access::Permit;
 use node::base::{Error, PartitionRef};
 use node::cluster::random_topic_id;
-use node::config::{self, Amqp, AutoCreate, Config, Limits, Listener, Listeners, Raft, Storage};
+use node::config::{self, Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Raft, Storage};
 use node::log::{AppendRequest, AppendResult, ReadRequest};
 use node::rooms::Rooms;
 use node::seams::formats::Formats;
@@ -111,12 +111,16 @@ impl World {
     }
 
     pub async fn start_with(&self, config: Config) -> Result<Node, NodeError> {
-        let engine = Arc::new(Disk(self.disks[&config.node_id].clone()));
+        self.start_on(&self.disks[&config.node_id], config, Extras::default()).await
+    }
+
+    pub async fn start_on(&self, disk: &SimDisk, config: Config, extras: Extras) -> Result<Node, NodeError> {
+        let engine = Arc::new(Disk(disk.clone()));
         let ahead_ms = self.clocks_ahead_ms.get(&config.node_id).copied().unwrap_or(0);
         let (net, clock) = (Arc::new(TcpNet), Arc::new(ShiftedClock(SystemClock::new(), ahead_ms)));
         let formats = self.formats.get(&config.node_id).copied().unwrap_or(Formats::OURS);
         let seams = Seams { net, clock, engine, formats };
-        Node::start(config, seams).await
+        Node::start_with(config, extras, seams).await
     }
 
     pub async fn start(&self, node: u32) -> Node {

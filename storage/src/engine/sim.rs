@@ -230,6 +230,14 @@ impl SimDisk {
         state.backup = Some(state.durable.copy());
     }
 
+    /// Another device with the durable state of this one, like a volume that is created from a snapshot.
+    pub fn copy(&self, seed: u64) -> Self {
+        let copy = Self::new(seed);
+        let contents = self.state.lock().durable.copy();
+        copy.state.lock().replace(contents);
+        copy
+    }
+
     /// Replaces the contents with the backup. Returns false if there is none.
     pub fn restore(&self) -> bool {
         let mut state = self.state.lock();

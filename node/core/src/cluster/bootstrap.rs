@@ -2,6 +2,7 @@
 //! Owns the roster, the record of that decision, which is on disk before another node learns of it.
 //! Invariants: a folder takes part in one founding only; a node whose id is registered with another folder starts no
 //! Raft group. Never erases a folder; `Membership` says what the node waits for or why it is refused.
+mod admission;
 mod answer;
 mod roster;
 mod seek;

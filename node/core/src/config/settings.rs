@@ -104,6 +104,7 @@ impl Settings {
             on_failure: self.on_failure,
             buffers: self.resources.buffers,
             oauth: self.oauth.clone(),
+            recheck: false,
         }
     }
 

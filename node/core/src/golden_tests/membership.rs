@@ -108,6 +108,7 @@ fn bootstrap_requests() {
                 Founded: BootstrapResponse::Founded;
                 Joined: BootstrapResponse::Joined(joined);
                 Never: BootstrapResponse::Never("the data folder belongs to another cluster".to_owned());
+                Duplicate: BootstrapResponse::Duplicate("another process runs as node 2".to_owned());
             });
         });
     }

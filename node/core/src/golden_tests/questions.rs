@@ -79,6 +79,7 @@ fn questions() {
             TenantSizes: Question::TenantSizes;
             NearLimits: Question::NearLimits;
             Migrations: Question::Migrations;
+            Duplicates: Question::Duplicates;
         });
     });
 }
@@ -129,6 +130,7 @@ fn answers() {
             DiskContents: Answered::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
             NearLimits: Answered::NearLimits(Report(vec![limit_usage()]));
             Migrations: Answered::Migrations(Report([("old".to_owned(), led_mirrors())].into()));
+            Duplicates: Answered::Duplicates(Report([(NodeId(3), "n9:9740".to_owned())].into()));
         });
     });
 }

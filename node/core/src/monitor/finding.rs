@@ -63,6 +63,8 @@ pub enum Finding {
     CertificateInvalid { node: u32, reason: String },
     /// A node is running but is not ready to serve clients.
     NodeUnready { node: u32, reason: String },
+    /// Within the last hour, a second process at the peer address `address` used the id of a running node.
+    DuplicateNode { node: u32, address: String },
     /// Some of the cluster's initial nodes have not registered.
     FoundersMissing { nodes: u64 },
     /// Some partitions have a replica that is down or out of sync.
@@ -243,6 +245,7 @@ impl Finding {
             Self::MigrationUnattended { .. } => warning("migration_unattended"),
             Self::MigrationWritesRefused { .. } => warning("migration_writes_refused"),
             Self::IssuerUnreachable { .. } => warning("issuer_unreachable"),
+            Self::DuplicateNode { .. } => warning("duplicate_node"),
             Self::IssuersDiffer { .. } => warning("issuers_differ"),
             Self::MigrationRunning { .. } => FindingKind { name: "migration_running", severity: Severity::Note },
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
@@ -305,6 +308,9 @@ impl Finding {
             }
             Self::IssuerUnreachable { node, reason } => format!("node {node} cannot fetch the keys of {reason}"),
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
+            Self::DuplicateNode { node, address } => {
+                format!("a second process at {address} used the id of the running node {node}, and was rejected")
+            }
             Self::FoundersMissing { nodes } => {
                 format!("the cluster is waiting for {nodes} of its initial nodes to register")
             }
@@ -378,6 +384,7 @@ impl Finding {
             }
             Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",
             Self::IssuersDiffer { .. } => "Give all nodes the same `oauth` settings.",
+            Self::DuplicateNode { .. } => "Give that machine its own node id and an empty data directory.",
             Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",
             Self::UnderReplicated { .. } => "Do not stop another node until these replicas are in sync.",
             Self::ArchiveDamaged { .. } => {

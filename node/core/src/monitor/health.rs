@@ -21,7 +21,7 @@ use super::racks::rack_findings;
 use crate::cluster::{NodeFault, NodeReport};
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
-use crate::rpc::requests::{DiskContents, Security, Sizes};
+use crate::rpc::requests::{DiskContents, Duplicates, Security, Sizes};
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);
@@ -54,22 +54,25 @@ impl Monitor {
         (nodes, findings)
     }
 
-    /// Asks every node for what only that node knows: its bounds, its open transactions, its certificate, and its
-    /// part in the archive.
+    /// Asks every node for what only that node knows: its bounds, its open transactions, its certificate, its part
+    /// in the archive, and the duplicates that it has rejected.
     async fn reported_findings(&self) -> Vec<Finding> {
-        let (reached, long, reports, archive) = tokio::join!(
+        let (reached, long, reports, archive, duplicates) = tokio::join!(
             self.queues.delivery().reports().reached_bounds(),
             timeout(TRANSACTIONS_TIMEOUT, Box::pin(self.long_transactions())),
             self.ask_each(Security {}),
-            Box::pin(self.archiver.status())
+            Box::pin(self.archiver.status()),
+            Box::pin(self.ask_all(Duplicates {}))
         );
+        let duplicates: BTreeMap<NodeId, String> = duplicates.into_iter().flatten().collect();
+        let duplicates = duplicates.into_iter().map(|(node, address)| Finding::DuplicateNode { node: node.0, address });
         let issuers = issuer_findings(&reports);
         let faults = reports.into_iter().filter_map(|(node, report)| {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
         });
         let bounds = reached.into_iter().map(Finding::of_bound);
         let long = long.unwrap_or_default().into_iter().map(|held| Finding::LongTransaction { held });
-        faults.chain(issuers).chain(bounds).chain(long).chain(archive_findings(&archive)).collect()
+        faults.chain(issuers).chain(bounds).chain(long).chain(duplicates).chain(archive_findings(&archive)).collect()
     }
 
     async fn low_disks(&self) -> Vec<Finding> {

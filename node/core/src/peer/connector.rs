@@ -6,7 +6,7 @@ use model::NodeId;
 use tokio::time::timeout;
 
 use super::directory::Directory;
-use super::hello::{self, HELLO_DEADLINE, Hello, Lane};
+use super::hello::{self, HELLO_DEADLINE, Hello, Lane, Testimony};
 use crate::seams::{Net, Stream};
 
 /// Makes the connections of one node to others.
@@ -30,10 +30,23 @@ impl Connector {
     /// # Errors
     /// The connection fails, or either side refuses (`PermissionDenied`).
     pub async fn connect(&self, address: &str, lane: Lane, expected: Option<NodeId>) -> io::Result<(Stream, Hello)> {
-        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let mut stream = timeout(HELLO_DEADLINE, self.net.connect(address)).await.map_err(late)??;
-        stream.notice_death();
+        let mut stream = self.dial(address).await?;
         let hello = hello::call(&mut stream, &self.directory, lane, expected).await?;
         Ok((stream, hello))
+    }
+
+    /// Asks the process at `address` who it is, and what it knows about this node and the cluster's members.
+    ///
+    /// # Errors
+    /// The connection fails, or the process does not answer in time (`TimedOut`).
+    pub async fn inquire(&self, address: &str) -> io::Result<Testimony> {
+        hello::inquire(&mut self.dial(address).await?, &self.directory).await
+    }
+
+    async fn dial(&self, address: &str) -> io::Result<Stream> {
+        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+        let stream = timeout(HELLO_DEADLINE, self.net.connect(address)).await.map_err(late)??;
+        stream.notice_death();
+        Ok(stream)
     }
 }

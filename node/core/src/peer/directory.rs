@@ -1,37 +1,24 @@
-//! The members that may connect and their addresses, learned from registrations, hellos and heartbeats. Never connects.
-//! Invariants: Raft traffic passes only from a registered (node id, store id). A node that returns with less synced
-//! data than it reported, or with other data in its place, is refused: it could vote twice, and lacks acknowledged
-//! writes.
+//! What this node presents in a handshake, and which other nodes it admits. Never connects.
+//! [`super::identity`] decides about processes and data directories; this file adds the cluster, formats and secrets.
+//! Invariant: Raft traffic passes only from a registered pair of node id and store id.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::controller::Retirements;
-use model::planted::{self, Bug};
 use model::{NodeId, StoreId};
 use parking_lot::RwLock;
-use serde::{Deserialize, Serialize};
-use storage::peers::{Disk, Disks};
-use storage::runs::{Run, Runs, Start};
+use storage::peers::Disks;
+use storage::runs::{Runs, Start};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
+use super::identity::{self, Evidence, Identities, Occupant, SelfCheck};
 use super::opening::{Hello, Lane};
 use crate::config::{self, Secret};
 use crate::seams::formats::{Formats, OLDEST_RELEASE};
 
-/// Why a node's connection is refused. Operators of both nodes read the text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum PeerRejection {
-    /// The node may be accepted later.
-    #[error("{0}")]
-    Stranger(String),
-    /// The node's data folder is refused permanently.
-    #[error("{0}")]
-    OldCopy(String),
-    /// The node's data folder is an old copy that has taken writes of its own, so it is not marked as unusable.
-    #[error("{0}")]
-    Forked(String),
-}
+pub use super::identity::{Member, PeerRejection, Registry};
 
 /// Why a node is not accepted as a member. The node receives the text in a [`PeerRejection::Stranger`].
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +48,8 @@ pub(super) enum MembershipError {
     OtherStore { node: NodeId, store: StoreId, presented: StoreId },
     #[error("node {node} is not registered in this cluster yet")]
     NotRegistered { node: NodeId },
+    #[error("node {local} is rechecking its data directory")]
+    Rechecking { local: NodeId },
 }
 
 /// What the operator must do about a node that supports no peer format of this build.
@@ -69,15 +58,6 @@ pub(super) fn upgrade_advice() -> String {
         "a rolling upgrade must start from Flotilla {OLDEST_RELEASE}; upgrade every node to {OLDEST_RELEASE} first, \
          one release at a time, or stop all nodes and upgrade them together"
     )
-}
-
-/// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    pub node: NodeId,
-    pub store: StoreId,
-    /// `host:port` of its peer listener.
-    pub address: String,
 }
 
 /// This node and all it knows of others.
@@ -95,6 +75,8 @@ pub struct Directory {
     secrets: Vec<Secret>,
     /// The cluster requires logins, so a proof of the empty secret does not count.
     needs_secret: AtomicBool,
+    /// The process runs on a marked data directory, and answers only inquiries.
+    is_rechecking: bool,
     known: RwLock<Known>,
     /// Why this node's folder must not be used, once a peer has said so.
     condemned: watch::Sender<Option<String>>,
@@ -102,37 +84,11 @@ pub struct Directory {
     storage: watch::Sender<i16>,
 }
 
-#[derive(Default)]
 struct Known {
     cluster: Option<String>,
     /// How others reach this node's peer listener; empty while unknown.
     address: String,
-    members: BTreeMap<NodeId, Entry>,
-    /// Nodes that were removed from the cluster.
-    retired: Arc<Retirements>,
-    /// The sync positions that other nodes reported before this node started.
-    recalled: Disks,
-    runs: Runs,
-}
-
-struct Entry {
-    member: Member,
-    /// The member reported its address itself, so a registration, which may be older, does not replace it.
-    told: bool,
-    /// The boot id in the member's last hello.
-    boot: u64,
-    /// The highest sync position that the member has reported.
-    synced: u64,
-    /// The formats of the member's build, if it has sent a hello since this node started.
-    formats: Option<Formats>,
-    /// Why the member's folder and this node's contradict each other.
-    fork: Option<String>,
-}
-
-impl Entry {
-    fn new(member: Member) -> Self {
-        Self { member, told: false, boot: 0, synced: 0, formats: None, fork: None }
-    }
+    identities: Identities,
 }
 
 impl Directory {
@@ -146,7 +102,8 @@ impl Directory {
             new_run: Notify::new(),
             secrets: vec![Secret::default()],
             needs_secret: AtomicBool::new(false),
-            known: RwLock::default(),
+            is_rechecking: false,
+            known: RwLock::new(Known { cluster: None, address: String::new(), identities: Identities::new(node) }),
             condemned: watch::Sender::new(None),
             storage: watch::Sender::new(Formats::BASELINE.storage),
         }
@@ -180,6 +137,12 @@ impl Directory {
     #[must_use]
     pub fn with_secrets_of(self, config: &config::Raft) -> Self {
         Self { secrets: config.secrets(), ..self }
+    }
+
+    /// Rejects every connection but an inquiry.
+    #[must_use]
+    pub(crate) fn rechecking(self) -> Self {
+        Self { is_rechecking: true, ..self }
     }
 
     /// Sets whether nodes without a secret are refused. Whoever passes the peer port may run any command.
@@ -233,9 +196,7 @@ impl Directory {
         if (node, store) == (self.me.0, self.me.1) {
             return Some(self.formats);
         }
-        let known = self.known.read();
-        let entry = known.members.get(&node).filter(|entry| entry.member.store == store)?;
-        entry.formats
+        self.known.read().identities.formats(node, store)
     }
 
     /// The level of `storage.version` that is in force.
@@ -291,85 +252,65 @@ impl Directory {
         self.known.write().address = address;
     }
 
-    /// Forgets the nodes that were removed from the cluster, and refuses their data folders.
+    /// Forgets the nodes that were removed from the cluster, and rejects their data directories.
     pub fn retire(&self, retired: Arc<Retirements>) {
-        let mut known = self.known.write();
-        known.members.retain(|node, entry| !retired.has(*node, entry.member.store));
-        known.retired = retired;
+        self.known.write().identities.retire(retired);
     }
 
-    /// Adds or updates members from registrations; never removes one. An address that a member reported itself is newer
-    /// than its registration, and stays.
+    /// Adds the nodes that are unknown, from a list that may be outdated.
     pub fn learn(&self, members: impl IntoIterator<Item = Member>) {
-        let mut known = self.known.write();
-        for member in members {
-            if known.retired.has(member.node, member.store) {
-                continue;
-            }
-            match known.members.get_mut(&member.node).filter(|old| old.member.store == member.store) {
-                Some(old) if old.told => {}
-                Some(old) => old.member = member,
-                None => {
-                    let recalled = known.recalled.get(&member.node).filter(|disk| disk.store == member.store);
-                    let synced = recalled.map_or(0, |disk| disk.synced);
-                    known.members.insert(member.node, Entry { synced, ..Entry::new(member) });
-                }
-            }
+        self.known.write().identities.learn(members);
+    }
+
+    /// Adds and updates members, if `registry` is newer than the known metadata.
+    pub fn update(&self, registry: Registry) {
+        self.known.write().identities.update(registry);
+    }
+
+    /// Takes the members from another node of this cluster, unless the two nodes are on different sides of a fork.
+    pub(crate) fn update_from(&self, hello: &Hello, starts: &[Start], registry: Registry) {
+        let Known { cluster, identities, .. } = &mut *self.known.write();
+        let is_trusted = identities.judge(hello, starts, Occupant::Newcomer, Instant::now()).is_ok();
+        if hello.cluster == *cluster && is_trusted && identities.forks().is_empty() {
+            identities.update(registry);
         }
     }
 
-    /// Updates the address of a known member. Never adds a member.
-    pub fn hear(&self, node: NodeId, store: StoreId, address: String) {
-        let mut known = self.known.write();
-        if let Some(entry) = known.members.get_mut(&node).filter(|entry| entry.member.store == store)
-            && !address.is_empty()
-        {
-            entry.member.address = address;
-            entry.told = true;
-        }
+    /// Updates the address of a member that is silent. Never adds a member.
+    pub fn relocate(&self, member: Member) {
+        self.known.write().identities.relocate(member, Instant::now());
     }
 
-    /// Records the hello of an admitted member.
-    fn met(&self, hello: &Hello, starts: &[Start]) {
-        let Hello { node, store, boot, synced, .. } = *hello;
-        self.hear(node, store, hello.address.clone());
-        let Known { members, runs, .. } = &mut *self.known.write();
-        let Some(entry) = members.get_mut(&node).filter(|entry| entry.member.store == store) else { return };
-
-        entry.synced = entry.synced.max(synced);
-        entry.boot = boot;
-        entry.formats = Some(hello.formats);
-
-        // Without a recorded start, the run would later seem lost.
-        if !starts.is_empty() && runs.get(&node).is_none_or(|run| run.boot != boot) {
-            runs.insert(node, Run { store, boot, synced });
-            self.new_run.notify_one();
-        }
-    }
-
-    /// Records the sync position in a member's heartbeat.
-    pub fn record_synced(&self, node: NodeId, store: StoreId, synced: u64) {
-        let Known { members, runs, .. } = &mut *self.known.write();
-        let Some(entry) = members.get_mut(&node).filter(|entry| entry.member.store == store) else { return };
-
-        entry.synced = entry.synced.max(synced);
-        if let Some(run) = runs.get_mut(&node).filter(|run| run.boot == entry.boot) {
-            run.synced = run.synced.max(synced);
-        }
-        // A heartbeat arrives only after each node has admitted the other.
-        entry.fork = None;
+    /// Records the sync position in a heartbeat on the connection that began with `hello`. Returns false if another
+    /// process has replaced its sender.
+    pub fn record_heartbeat(&self, hello: &Hello, synced: u64) -> bool {
+        self.known.write().identities.heartbeat(hello, synced, Instant::now())
     }
 
     /// Loads what other nodes reported before this node started.
     pub fn recall(&self, disks: Disks, runs: Runs) {
-        let mut known = self.known.write();
-        known.recalled = disks;
-        known.runs = runs;
+        self.known.write().identities.recall(disks, runs);
     }
 
-    /// The last run of each other node that has told its starts.
-    pub fn runs(&self) -> Runs {
-        self.known.read().runs.clone()
+    /// What the next process must recall.
+    pub fn to_store(&self) -> (Disks, Runs) {
+        self.known.read().identities.to_store()
+    }
+
+    /// What this node remembers of the data directory of the sender of `hello`.
+    pub(super) fn evidence_about(&self, hello: &Hello) -> Evidence {
+        self.known.read().identities.evidence(hello.node, hello.store)
+    }
+
+    /// Compares another node's evidence about this node with this process. Condemns the data directory if the process
+    /// was resumed from a memory snapshot.
+    pub(super) fn check_self(&self, evidence: &Evidence) -> SelfCheck {
+        let synced = self.synced();
+        let result = evidence.check(self.boot(), synced);
+        if let SelfCheck::Resumed { remembered } = result {
+            self.condemn(identity::resumed(self.node(), remembered, synced));
+        }
+        result
     }
 
     /// Waits until another node is seen in a new run.
@@ -377,31 +318,31 @@ impl Directory {
         self.new_run.notified().await;
     }
 
-    /// Says for each member whose folder contradicts this node's which of the two is an old copy.
+    /// Says for each member whose data directory contradicts this node's which of the two is an old copy.
     pub fn forks(&self) -> Vec<String> {
-        self.known.read().members.values().filter_map(|entry| entry.fork.clone()).collect()
+        self.known.read().identities.forks()
     }
 
-    /// Records that the folders of this node and of the sender of `hello` contradict each other.
+    /// Records that the data directories of this node and of the sender of `hello` contradict each other.
     pub(super) fn note_fork(&self, hello: &Hello, reason: &str) {
-        let mut known = self.known.write();
-        let entry = known.members.get_mut(&hello.node).filter(|entry| entry.member.store == hello.store);
-        if entry.is_some_and(|entry| entry.fork.replace(reason.to_owned()).is_none()) {
+        if self.known.write().identities.note_fork(hello, reason) {
             tracing::error!(node = hello.node.0, "{reason}");
         }
     }
 
-    /// The highest sync position that each other node has reported.
-    pub fn disks(&self) -> Disks {
-        let known = self.known.read();
-        let told = known.members.iter().filter(|(_, entry)| entry.synced > 0);
-        let mut disks = known.recalled.clone();
-        disks.extend(told.map(|(node, entry)| (*node, Disk { store: entry.member.store, synced: entry.synced })));
-        disks
+    /// The members that recently had a second process, each with the address of that process.
+    pub fn duplicates(&self) -> BTreeMap<NodeId, String> {
+        self.known.read().identities.duplicates(Instant::now())
     }
 
-    /// Records that a peer refuses this node's folder permanently.
-    pub(super) fn condemn(&self, reason: String) {
+    /// Records that the sender of `hello` was rejected because another process runs as its node.
+    pub(crate) fn note_duplicate(&self, hello: &Hello) {
+        tracing::warn!(node = hello.node.0, address = hello.address, "rejected a second process of a running node");
+        self.known.write().identities.note_duplicate(hello.node, hello.address.clone(), Instant::now());
+    }
+
+    /// Records that this node's data directory must not be used again.
+    pub(crate) fn condemn(&self, reason: String) {
         self.condemned.send_replace(Some(reason));
     }
 
@@ -414,12 +355,18 @@ impl Directory {
 
     /// A member's peer address.
     pub fn address(&self, node: NodeId) -> Option<String> {
-        self.known.read().members.get(&node).map(|entry| entry.member.address.clone())
+        self.known.read().identities.member(node).map(|member| member.address.clone())
     }
 
     /// All known members, including this node if it is registered.
     pub fn members(&self) -> Vec<Member> {
-        self.known.read().members.values().map(|entry| entry.member.clone()).collect()
+        self.known.read().identities.registry().members
+    }
+
+    /// The members, if the sender of `hello` belongs to this cluster.
+    pub(super) fn registry_for(&self, hello: &Hello) -> Registry {
+        let known = self.known.read();
+        if hello.cluster == known.cluster { known.identities.registry() } else { Registry::default() }
     }
 
     /// This node's own hello.
@@ -430,42 +377,48 @@ impl Directory {
         Hello { cluster, node, store, boot, lane, address, synced: self.synced(), formats: self.formats }
     }
 
+    /// The address to inquire at before [`Self::admit`], if an earlier process of the sender's node may still run.
+    pub(super) fn contested_address(&self, hello: &Hello) -> Option<String> {
+        self.known.read().identities.contested_address(hello)
+    }
+
     /// Checks whether the sender of `hello` may use the connection, and records its hello if so. `starts` are those on
-    /// its folder.
+    /// its data directory.
     ///
     /// # Errors
     /// See [`PeerRejection`].
-    pub(super) fn admit(&self, hello: &Hello, starts: &[Start]) -> Result<(), PeerRejection> {
-        let verdict = self.judge(hello, starts);
+    pub(super) fn admit(&self, hello: &Hello, starts: &[Start], occupant: Occupant) -> Result<(), PeerRejection> {
+        let mut known = self.known.write();
+        let verdict = self.judge(&known, hello, starts, occupant);
+        if verdict.is_ok() && known.identities.admit(hello) {
+            self.new_run.notify_one();
+        }
+        drop(known);
+
         match &verdict {
-            Ok(()) => self.met(hello, starts),
             Err(PeerRejection::OldCopy(reason) | PeerRejection::Forked(reason)) => self.note_fork(hello, reason),
-            Err(PeerRejection::Stranger(_)) => {}
+            Err(PeerRejection::Duplicate(_)) => self.note_duplicate(hello),
+            Ok(()) | Err(PeerRejection::Stranger(_)) => {}
         }
         verdict
     }
 
-    fn judge(&self, hello: &Hello, starts: &[Start]) -> Result<(), PeerRejection> {
-        let known = self.known.read();
-        if known.retired.has(hello.node, hello.store) {
-            return Err(PeerRejection::OldCopy(format!(
-                "node {} was removed from the cluster; to add the node again, move its data directory away and start \
-                 it with an empty directory",
-                hello.node
-            )));
-        }
-        let entry = known.members.get(&hello.node).filter(|entry| entry.member.store == hello.store);
-        if let Some(reason) = entry.and_then(|entry| went_back(entry, hello)) {
-            return Err(PeerRejection::OldCopy(reason));
-        }
-        let run = known.runs.get(&hello.node).filter(|run| run.store == hello.store);
-        if run.is_some_and(|run| run.is_lost_in(starts)) && !planted::is(Bug::ForkUnnoticed) {
-            return Err(PeerRejection::Forked(forked(hello.node, self.me.0)));
-        }
-        self.belongs(&known, hello).map_err(|error| PeerRejection::Stranger(error.to_string()))
+    /// Checks a node that this node has called at a seed's address. Records no hello, because a clone may listen there.
+    pub(super) fn check_seed(&self, hello: &Hello, starts: &[Start]) -> Result<(), PeerRejection> {
+        self.judge(&self.known.read(), hello, starts, Occupant::Newcomer)
     }
 
-    fn belongs(&self, known: &Known, hello: &Hello) -> Result<(), MembershipError> {
+    fn judge(&self, known: &Known, hello: &Hello, starts: &[Start], occupant: Occupant) -> Result<(), PeerRejection> {
+        let stranger = |error: MembershipError| PeerRejection::Stranger(error.to_string());
+        self.check_compatible(known, hello).map_err(stranger)?;
+        known.identities.judge(hello, starts, occupant, Instant::now())?;
+        self.check_registered(known, hello).map_err(stranger)
+    }
+
+    fn check_compatible(&self, known: &Known, hello: &Hello) -> Result<(), MembershipError> {
+        if self.is_rechecking {
+            return Err(MembershipError::Rechecking { local: self.node() });
+        }
         self.format_with(hello)?;
         let level = self.storage();
         if level > hello.formats.storage {
@@ -476,16 +429,21 @@ impl Directory {
         {
             return Err(MembershipError::OtherCluster { node: hello.node, theirs: theirs.clone(), ours: ours.clone() });
         }
-        if hello.node == self.me.0 && hello.store != self.me.1 {
+        // Neither of two processes of one node can tell which is the original, so only the other nodes decide.
+        if hello.node == self.node() && (hello.store, hello.boot) != (self.store(), self.boot()) {
             return Err(MembershipError::DuplicateId { node: hello.node });
         }
+        Ok(())
+    }
+
+    fn check_registered(&self, known: &Known, hello: &Hello) -> Result<(), MembershipError> {
         if hello.lane == Lane::Bootstrap {
             return Ok(());
         }
         if known.cluster.is_none() {
             return Err(MembershipError::NotJoined { local: self.me.0 });
         }
-        match known.members.get(&hello.node).map(|entry| entry.member.store) {
+        match known.identities.member(hello.node).map(|member| member.store) {
             Some(store) if store == hello.store => Ok(()),
             Some(store) => Err(MembershipError::OtherStore { node: hello.node, store, presented: hello.store }),
             None => Err(MembershipError::NotRegistered { node: hello.node }),
@@ -495,26 +453,4 @@ impl Directory {
 
 fn too_old(hello: &Hello, level: i16) -> MembershipError {
     MembershipError::StorageTooOld { node: hello.node, level, supported: hello.formats.storage }
-}
-
-/// The refusal of a restarted node whose disk is behind the sync position that it reported earlier.
-fn went_back(entry: &Entry, hello: &Hello) -> Option<String> {
-    let node = hello.node;
-    let told = entry.synced;
-    let now = hello.synced;
-    (hello.boot != entry.boot && now < told).then(|| {
-        format!(
-            "the disk of node {node} was synced up to write {told}, but the node restarted at write {now}: its data \
-             directory is an old copy or has lost synced writes; move the directory away and restart the node to \
-             rebuild it from its peers"
-        )
-    })
-}
-
-fn forked(older: NodeId, witness: NodeId) -> String {
-    format!(
-        "the data directories have forked: node {older} runs on an old copy, which lacks writes that it had \
-         confirmed to node {witness}; the two nodes reject each other, and neither directory is replaced: copy all \
-         data directories, choose which side to keep, then start the nodes of the other side with empty directories"
-    )
 }

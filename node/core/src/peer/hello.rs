@@ -1,16 +1,22 @@
-//! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, the
-//! verdict. TLS begins before the caller's proof if the called node has a secret, and the starts on each side's folder
-//! follow that proof and a good verdict. A refusal carries its reason.
+//! The handshake between nodes: the caller's opening, the called node's opening and proof, the caller's proof, and the
+//! verdict. TLS begins before the caller's proof if the called node has a secret. A rejection carries its reason.
+//!
+//! Each side also sends the recent starts on its data directory and, from peer format 20, its evidence about the other
+//! side's directory ([`super::identity`]). The caller sends them after its proof, and the called node after its verdict.
+//! An *inquiry* is a handshake that judges and records nothing. It ends with the called node's list of members.
 //!
 //! Two builds without a common peer format skip TLS and the starts, as every release does in that case, so that both
-//! can read the verdict, which is always a refusal.
+//! can read the verdict, which is always a rejection.
 //!
-//! Invariant: a node without the cluster's secret learns nothing but a hello.
+//! Invariants: a node without the cluster's secret learns nothing but a hello. A call that reaches another node than
+//! the expected one changes nothing on that node.
 use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use futures::future::BoxFuture;
 use model::NodeId;
+use model::named::Report;
 use model::planted::{self, Bug};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,12 +24,13 @@ use storage::runs::Start;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::directory::{Directory, PeerRejection, upgrade_advice};
+use super::directory::{Directory, upgrade_advice};
+use super::identity::{Evidence, Occupant, PeerRejection, Registry, SelfCheck};
 use super::opening::Opening;
 use super::proof::{Proof, transcript};
 use crate::config::Secret;
 use crate::seams::Stream;
-use crate::seams::formats::{BASELINE, HELLO, NAMED};
+use crate::seams::formats::{BASELINE, HELLO, NAMED, V20};
 use crate::seams::tls::Side;
 
 pub use super::opening::{Hello, Lane};
@@ -32,6 +39,8 @@ pub use super::opening::{Hello, Lane};
 const MAGIC: &[u8; 4] = b"FLTP";
 /// Bytes of a hello or its answer, at most.
 const HELLO_BYTES_MAX: usize = 4096;
+/// The limit of the messages of peer format 20, which follow the proofs. It holds the addresses of 1,000 members.
+const PROVEN_BYTES_MAX: usize = u16::MAX as usize;
 /// The time limit of the whole handshake.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 
@@ -57,6 +66,7 @@ type Verdict = Result<(), PeerRejection>;
 const OTHER_SECRET: &str = "the two nodes have different secrets: cluster.secret must be the same on all nodes";
 const RELAYED: &str =
     "peer authentication does not match the TLS session: a proxy or another device between the nodes intercepts TLS";
+const RESUMED: &str = "the node was resumed from a memory snapshot, and is stopping";
 pub const NO_SECRET: &str = "the cluster requires authentication, so all its nodes need cluster.secret";
 
 /// Why the other node's proof is rejected.
@@ -76,25 +86,55 @@ struct OtherFormat {
     ours: u16,
 }
 
+/// What a node tells in an inquiry.
+pub struct Testimony {
+    pub hello: Hello,
+    /// The recent starts on the node's data directory.
+    pub starts: Vec<Start>,
+    /// What the node remembers of the caller's data directory.
+    pub evidence: Evidence,
+    /// Empty unless both nodes belong to one cluster.
+    pub registry: Registry,
+}
+
+/// Makes an inquiry at an address, and returns the hello of the process that listens there.
+pub type Inquire<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, io::Result<Hello>> + Sync);
+
+/// An [`Inquire`] that finds no process at any address.
+pub fn nobody(_address: String) -> BoxFuture<'static, io::Result<Hello>> {
+    Box::pin(std::future::ready(Err(io::ErrorKind::ConnectionRefused.into())))
+}
+
 /// The caller's side of the handshake. With `expected`, any other node is refused.
 ///
 /// # Errors
 /// The connection fails, or either side refuses.
 pub async fn call(io: &mut Stream, directory: &Directory, lane: Lane, expected: Option<NodeId>) -> io::Result<Hello> {
-    let (other, starts) = in_time(introduce(io, directory, lane)).await?;
-    if expected.is_some_and(|expected| expected != other.node) {
-        return Err(refused(&format!(
-            "this address belongs to node {}, not node {}",
-            other.node,
-            expected.unwrap_or(other.node)
-        )));
-    }
-    let other = Hello { lane, ..other };
-    directory.admit(&other, &starts).map_err(|refusal| refused(&refusal.to_string()))?;
-    Ok(other)
+    let Testimony { hello, starts, .. } = in_time(introduce(io, directory, lane, expected)).await?;
+    let hello = Hello { lane, ..hello };
+    let verdict = match expected {
+        // The process listens at the member's own address, so an earlier process has ended.
+        Some(_) => directory.admit(&hello, &starts, Occupant::Newcomer),
+        None => directory.check_seed(&hello, &starts),
+    };
+    verdict.map_err(|refusal| refused(&refusal.to_string()))?;
+    Ok(hello)
 }
 
-async fn introduce(io: &mut Stream, directory: &Directory, lane: Lane) -> io::Result<(Hello, Vec<Start>)> {
+/// The caller's side of an inquiry.
+///
+/// # Errors
+/// The connection fails, the secrets differ, or the node's build is older than peer format 20.
+pub async fn inquire(io: &mut Stream, directory: &Directory) -> io::Result<Testimony> {
+    in_time(introduce(io, directory, Lane::Inquiry, None)).await
+}
+
+async fn introduce(
+    io: &mut Stream,
+    directory: &Directory,
+    lane: Lane,
+    expected: Option<NodeId>,
+) -> io::Result<Testimony> {
     let mine = Opening::of(directory, lane);
     write(io, HELLO, &mine).await?;
     let (theirs, proof) = read::<Answer>(io, HELLO).await?.map_err(|rejection| refused(&rejection.0))?;
@@ -102,7 +142,11 @@ async fn introduce(io: &mut Stream, directory: &Directory, lane: Lane) -> io::Re
     let their_secret =
         proven(directory, &proof, Side::Called, &covered).map_err(|error| refused(&error.to_string()))?;
 
+    // After the proof, the called node would replace its real connection from this node with this one.
     let hello = theirs.hello;
+    if let Some(expected) = expected.filter(|expected| *expected != hello.node) {
+        return Err(refused(&format!("this address belongs to node {}, not node {expected}", hello.node)));
+    }
     if is_encrypted(directory, &hello, their_secret) {
         covered.extend(io.encrypt(Side::Caller).await?);
         if !read::<Proof>(io, HELLO).await?.holds(their_secret, Side::Called, &covered) {
@@ -111,20 +155,40 @@ async fn introduce(io: &mut Stream, directory: &Directory, lane: Lane) -> io::Re
     }
     write(io, HELLO, &Proof::of(directory.secret(), Side::Caller, &covered)).await?;
     write_starts(io, directory, &hello).await?;
+    write_evidence(io, directory, &hello).await?;
 
     // Without a common format there is no TLS, so the verdict could be forged and must have no effect.
     let verdict = read::<Verdict>(io, HELLO).await?;
     directory.format_with(&hello).map_err(|error| refused(&error.to_string()))?;
-    if let Err(refusal) = verdict {
-        match &refusal {
-            PeerRejection::OldCopy(reason) => directory.condemn(reason.clone()),
-            PeerRejection::Forked(reason) => directory.note_fork(&hello, reason),
-            PeerRejection::Stranger(_) => {}
-        }
-        return Err(refused(&refusal.to_string()));
-    }
+    let evidence =
+        if has_evidence(&verdict) { read_evidence(io, directory, &hello).await? } else { Evidence::default() };
+    obey(directory, &hello, verdict, &evidence)?;
+
     let starts = read_starts(io, directory, &hello).await?;
-    Ok((hello, starts))
+    let registry = if lane == Lane::Inquiry { read(io, V20).await? } else { Registry::default() };
+    Ok(Testimony { hello, starts, evidence, registry })
+}
+
+/// Whether the called node's evidence follows this verdict.
+fn has_evidence(verdict: &Verdict) -> bool {
+    matches!(verdict, Ok(()) | Err(PeerRejection::OldCopy(_)))
+}
+
+/// Acts on the called node's verdict, and on its `evidence` about this node. A removed node gets no evidence.
+fn obey(directory: &Directory, called: &Hello, verdict: Verdict, evidence: &Evidence) -> io::Result<()> {
+    let check = directory.check_self(evidence);
+    if matches!(check, SelfCheck::Resumed { .. }) {
+        return Err(refused(RESUMED));
+    }
+    let Err(refusal) = verdict else { return Ok(()) };
+
+    match &refusal {
+        PeerRejection::OldCopy(_) if check == SelfCheck::Current => {}
+        PeerRejection::OldCopy(reason) | PeerRejection::Duplicate(reason) => directory.condemn(reason.clone()),
+        PeerRejection::Forked(reason) => directory.note_fork(called, reason),
+        PeerRejection::Stranger(_) => {}
+    }
+    Err(refused(&refusal.to_string()))
 }
 
 /// The secret that the other node has proven, or why it is refused.
@@ -156,44 +220,84 @@ async fn read_starts(
     if directory.format_with(other).is_ok() { read(io, NAMED).await } else { Ok(Vec::new()) }
 }
 
-/// The called side of the handshake.
+fn exchanges_evidence(directory: &Directory, other: &Hello) -> bool {
+    directory.format_with(other).is_ok_and(|format| format >= V20)
+}
+
+async fn write_evidence(io: &mut Stream, directory: &Directory, other: &Hello) -> io::Result<()> {
+    if !exchanges_evidence(directory, other) {
+        return Ok(());
+    }
+    write(io, V20, &Report(directory.evidence_about(other))).await
+}
+
+async fn read_evidence(io: &mut Stream, directory: &Directory, other: &Hello) -> io::Result<Evidence> {
+    if !exchanges_evidence(directory, other) {
+        return Ok(Evidence::default());
+    }
+    read(io, V20).await.map(|Report(evidence)| evidence)
+}
+
+/// The called side of the handshake. If the caller is a new process of a member, `inquire` looks for the previous one.
 ///
 /// # Errors
 /// The connection fails, the bytes are no hello, or this node refuses the caller.
-pub async fn answer(io: &mut Stream, directory: &Directory) -> io::Result<Hello> {
+pub async fn answer(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>) -> io::Result<Hello> {
+    let (hello, starts) = in_time(authenticate(io, directory)).await?;
+
+    // The inquiry has its own deadline. If the caller gives up meanwhile, its next call finds the result recorded.
+    let verdict = match starts {
+        Err(refusal) => Err(refusal),
+        Ok(_) if hello.lane == Lane::Inquiry => Ok(()),
+        Ok(starts) => directory.admit(&hello, &starts, find_occupant(directory, &hello, inquire).await),
+    };
+
     in_time(async {
-        let (format, body) = read_any(io).await?;
-        match format {
-            HELLO => receive(io, directory, &body).await,
-            // The first release reads a refusal only in its own format. Release 0.4.0 also sends this hello if it last
-            // met the first release at this address, and repeats the hello in the current format after any refusal.
-            BASELINE => {
-                let reason = baseline_rejection();
-                write(io, BASELINE, &Answer::Err(FormatRejection(reason.clone()))).await?;
-                Err(refused(&reason))
-            }
-            theirs => {
-                let other = OtherFormat { theirs, ours: HELLO };
-                write(io, HELLO, &Answer::Err(FormatRejection(other.to_string()))).await?;
-                Err(io::Error::new(io::ErrorKind::Unsupported, other))
-            }
+        write::<Verdict>(io, HELLO, &verdict).await?;
+        if has_evidence(&verdict) {
+            write_evidence(io, directory, &hello).await?;
         }
+        verdict.map_err(|refusal| refused(&refusal.to_string()))?;
+        write_starts(io, directory, &hello).await?;
+        if hello.lane == Lane::Inquiry {
+            write(io, V20, &directory.registry_for(&hello)).await?;
+        }
+        Ok(())
     })
-    .await
+    .await?;
+    Ok(hello)
 }
 
-async fn receive(io: &mut Stream, directory: &Directory, opening: &[u8]) -> io::Result<Hello> {
-    let theirs: Opening = decode(opening)?;
+async fn find_occupant(directory: &Directory, newcomer: &Hello, inquire: Inquire<'_>) -> Occupant {
+    // An older build can neither answer an inquiry nor read the rejection of a duplicate.
+    let address = directory.contested_address(newcomer).filter(|_| exchanges_evidence(directory, newcomer));
+    let Some(address) = address else { return Occupant::Newcomer };
+
+    match inquire(address).await {
+        Ok(found) if found.boot == newcomer.boot && found.store == newcomer.store => Occupant::Newcomer,
+        Ok(found) if found.store == newcomer.store => Occupant::Incumbent,
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => Occupant::Silent,
+        Ok(_) | Err(_) => Occupant::Absent,
+    }
+}
+
+/// Runs the called side up to the verdict. Returns the caller's hello, with its starts or with an early rejection.
+async fn authenticate(
+    io: &mut Stream,
+    directory: &Directory,
+) -> io::Result<(Hello, Result<Vec<Start>, PeerRejection>)> {
+    let theirs = read_opening(io).await?;
     let hello = theirs.hello.clone();
     let mine = Opening::of(directory, hello.lane);
     let mut covered = transcript(&theirs, &mine);
     let prove = |covered: &[u8]| Proof::of(directory.secret(), Side::Called, covered);
     write(io, HELLO, &Answer::Ok((mine, prove(&covered)))).await?;
 
-    // The caller checks this node's proof first, and hangs up without a word if the proof is wrong.
+    // The caller checks this node's proof and id first, and closes the connection if either is wrong.
     let hung_up = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => refused(&format!(
-            "node {} closed the connection during the handshake; if this keeps happening, {OTHER_SECRET}",
+            "node {} closed the connection during the handshake; if this keeps happening, another node advertises \
+             this node's address, or {OTHER_SECRET}",
             hello.node
         )),
         _ => error,
@@ -203,15 +307,35 @@ async fn receive(io: &mut Stream, directory: &Directory, opening: &[u8]) -> io::
         write(io, HELLO, &prove(&covered)).await?;
     }
     let proof = read::<Proof>(io, HELLO).await.map_err(hung_up)?;
-    let verdict = match proven(directory, &proof, Side::Caller, &covered) {
-        Ok(_) => directory.admit(&hello, &read_starts(io, directory, &hello).await?),
-        Err(reason) => Err(PeerRejection::Stranger(reason.to_string())),
-    };
-    write::<Verdict>(io, HELLO, &verdict).await?;
-    verdict.map_err(|refusal| refused(&refusal.to_string()))?;
+    if let Err(reason) = proven(directory, &proof, Side::Caller, &covered) {
+        return Ok((hello, Err(PeerRejection::Stranger(reason.to_string()))));
+    }
 
-    write_starts(io, directory, &hello).await?;
-    Ok(hello)
+    let starts = read_starts(io, directory, &hello).await?;
+    match directory.check_self(&read_evidence(io, directory, &hello).await?) {
+        SelfCheck::Resumed { .. } => Ok((hello, Err(PeerRejection::Stranger(RESUMED.to_owned())))),
+        SelfCheck::Current | SelfCheck::Undecided => Ok((hello, Ok(starts))),
+    }
+}
+
+/// Reads the caller's opening, and tells the caller if it has another format.
+async fn read_opening(io: &mut Stream) -> io::Result<Opening> {
+    let (format, body) = read_any(io, HELLO_BYTES_MAX).await?;
+    match format {
+        HELLO => decode(&body),
+        // The first release reads a refusal only in its own format. Release 0.4.0 also sends this hello if it last met
+        // the first release at this address, and repeats the hello in the current format after any refusal.
+        BASELINE => {
+            let reason = baseline_rejection();
+            write(io, BASELINE, &Answer::Err(FormatRejection(reason.clone()))).await?;
+            Err(refused(&reason))
+        }
+        theirs => {
+            let other = OtherFormat { theirs, ours: HELLO };
+            write(io, HELLO, &Answer::Err(FormatRejection(other.to_string()))).await?;
+            Err(io::Error::new(io::ErrorKind::Unsupported, other))
+        }
+    }
 }
 
 async fn in_time<T>(talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -242,7 +366,7 @@ async fn write<T: Serialize>(io: &mut (impl AsyncWrite + Unpin), format: u16, me
 }
 
 /// The format of the next message, and its bytes.
-async fn read_any(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(u16, Vec<u8>)> {
+async fn read_any(io: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::Result<(u16, Vec<u8>)> {
     let mut start = [0; 8];
     io.read_exact(&mut start).await?;
     let [m0, m1, m2, m3, f0, f1, l0, l1] = start;
@@ -250,7 +374,7 @@ async fn read_any(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(u16, Vec<u8>
         return Err(invalid("not a flotilla node"));
     }
     let length = usize::from(u16::from_le_bytes([l0, l1]));
-    if length > HELLO_BYTES_MAX {
+    if length > bytes_max {
         return Err(invalid("the handshake message is too long"));
     }
     let mut body = vec![0; length];
@@ -259,7 +383,7 @@ async fn read_any(io: &mut (impl AsyncRead + Unpin)) -> io::Result<(u16, Vec<u8>
 }
 
 async fn read<T: DeserializeOwned>(io: &mut (impl AsyncRead + Unpin), format: u16) -> io::Result<T> {
-    let (theirs, body) = read_any(io).await?;
+    let (theirs, body) = read_any(io, if format >= V20 { PROVEN_BYTES_MAX } else { HELLO_BYTES_MAX }).await?;
     match theirs {
         _ if theirs == format => decode(&body),
         BASELINE => Err(refused(&baseline_rejection())),
@@ -268,7 +392,7 @@ async fn read<T: DeserializeOwned>(io: &mut (impl AsyncRead + Unpin), format: u1
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
-    storage::codec::decode(body, HELLO_BYTES_MAX).map_err(invalid)
+    storage::codec::decode(body, PROVEN_BYTES_MAX).map_err(invalid)
 }
 
 #[cfg(test)]

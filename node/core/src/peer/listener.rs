@@ -69,6 +69,10 @@ pub trait Services: Send + Sync + 'static {
     /// The response to a probe. It must be small, and must not wait for the disk.
     fn probe(&self) -> Bytes;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>);
+    /// The hello of the process that listens at `address` ([`hello::inquire`]).
+    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Hello>> {
+        hello::nobody(address)
+    }
     /// A request to found or join the cluster.
     fn bootstrap(
         &self,
@@ -140,7 +144,8 @@ pub async fn serve(server: Arc<Server>, mut listener: Box<dyn Listener>, stop: S
 async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals: Arc<LogLimit>, mut stream: Stream) {
     let peer = stream.peer_addr();
     stream.notice_death();
-    let hello = match hello::answer(&mut stream, &server.directory).await {
+    let answered = hello::answer(&mut stream, &server.directory, &|address| server.services.inquire(address)).await;
+    let hello = match answered {
         Ok(hello) => hello,
         Err(error) => {
             if let Some(times) = refusals.count(&format!("{} {error}", peer.ip())) {
@@ -152,6 +157,7 @@ async fn connection(server: Arc<Server>, lanes: Arc<Mutex<OpenLanes>>, refusals:
     let node = hello.node;
     let lane = hello.lane;
     let ended = match lane {
+        Lane::Inquiry => Ok(()),
         Lane::Bootstrap => {
             let Ok(_place) = server.bootstrap_slots.clone().try_acquire_owned() else {
                 tracing::info!(%peer, "too many bootstrap connections, closing the new one");
@@ -197,7 +203,7 @@ impl Server {
             Lane::Append | Lane::AppendBulk => &self.append_budget,
             Lane::Queue | Lane::QueueBulk => &self.queue_budget,
             Lane::Snapshot => &self.snapshot_budget,
-            Lane::Control | Lane::Bootstrap | Lane::Subjects | Lane::Probe => return None,
+            Lane::Control | Lane::Bootstrap | Lane::Subjects | Lane::Probe | Lane::Inquiry => return None,
         };
         let permits = u32::try_from(length.min(self.append_budget_bytes)).unwrap_or(u32::MAX);
         budget.clone().acquire_many_owned(permits).await.ok()
@@ -237,7 +243,9 @@ impl Server {
             }
             (Service::Heartbeat, Kind::Notice) if member => {
                 let heartbeat = Heartbeat::decode(&frame.head)?;
-                self.directory.record_synced(from, hello.store, heartbeat.synced);
+                if !self.directory.record_heartbeat(hello, heartbeat.synced) {
+                    return Err(io::Error::other("another process has replaced the node, or the node was removed"));
+                }
                 let outlook = frame.body.first().map(|part| Outlook::decode(part)).transpose()?;
                 services.heartbeat(from, heartbeat, outlook);
                 return Ok(None);

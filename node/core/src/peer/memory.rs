@@ -18,7 +18,7 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
     let mut written = (Disks::new(), Runs::new());
     loop {
         let _new_run_or_not = tokio::time::timeout(EVERY, directory.new_run()).await;
-        let known = (directory.disks(), directory.runs());
+        let known = directory.to_store();
         if known != written {
             written = known;
             let directory = directory.clone();
@@ -34,8 +34,9 @@ pub async fn keep(directory: Arc<Directory>, engine: Arc<dyn Engine>) {
 /// # Errors
 /// The storage engine fails.
 pub fn write(directory: &Directory, engine: &dyn Engine) -> Result<(), Error> {
-    peers::write(engine, &directory.disks())?;
-    runs::write(engine, &directory.runs())
+    let (disks, runs) = directory.to_store();
+    peers::write(engine, &disks)?;
+    runs::write(engine, &runs)
 }
 
 #[cfg(test)]
@@ -64,7 +65,7 @@ mod tests {
     async fn meet(caller: &Directory, called: &Directory) -> std::io::Result<()> {
         let (mut near, mut far) = crate::seams::Stream::pair();
         let call = hello::call(&mut near, caller, Lane::Append, Some(called.node()));
-        tokio::join!(call, hello::answer(&mut far, called)).0.map(drop)
+        tokio::join!(call, hello::answer(&mut far, called, &hello::nobody)).0.map(drop)
     }
 
     #[tokio::test]
@@ -83,7 +84,7 @@ mod tests {
         super::write(&two, engine.as_ref()).unwrap();
         engine.sync().unwrap();
         let again = start(2, 2, &disks[1]);
-        assert_eq!(again.disks(), two.disks(), "disks without a new report are kept");
+        assert_eq!(again.to_store().0, two.to_store().0, "disks without a new report are kept");
         meet(&start(1, 2, &disks[0]), &again).await.unwrap();
         assert!(disks[0].roll_back());
         let old = start(1, 3, &disks[0]);

@@ -98,6 +98,8 @@ pub enum BootstrapResponse {
     Joined(Joined),
     /// The join is refused; the text is for the operator.
     Never(String),
+    /// Another process runs as the joining node, which must mark its data directory. Requires peer format 20.
+    Duplicate(String),
 }
 
 /// What a probed node says of itself.

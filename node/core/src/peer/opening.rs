@@ -25,6 +25,8 @@ pub enum Lane {
     AppendBulk,
     /// The large frames of `Queue`.
     QueueBulk,
+    /// Only a handshake, which shows who listens at an address and admits nobody. Requires peer format 20.
+    Inquiry,
 }
 
 impl Lane {

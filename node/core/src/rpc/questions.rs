@@ -23,7 +23,7 @@ use super::queues::QueueStats;
 use super::security::NodeSecurity;
 use super::tools;
 use super::transactions::{TransactionAnswer, TransactionQuestion};
-use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18, V19};
+use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18, V19, V20};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 /// As much as a frame carries: the consumer groups of one node may have a million offsets.
@@ -125,6 +125,8 @@ pub enum Question {
     NearLimits,
     /// The partitions of each migration that the receiver leads.
     Migrations,
+    /// The members for which the receiver has recently rejected a second process.
+    Duplicates,
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -179,6 +181,8 @@ pub enum Answered {
     DiskContents(Report<DiskContents>),
     NearLimits(Report<Vec<LimitUsage>>),
     Migrations(Report<MigrationTotals>),
+    /// The peer address of each second process.
+    Duplicates(Report<BTreeMap<NodeId, String>>),
 }
 
 /// The version and resource usage of a node. A value is null if the operating system does not provide it.
@@ -395,6 +399,7 @@ impl Question {
             },
             Self::Backup(..) => V18,
             Self::DiskContents | Self::TenantSizes | Self::NearLimits | Self::Migrations => V19,
+            Self::Duplicates => V20,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)

@@ -1,6 +1,7 @@
 //! The typed requests that modules send to other nodes with `Base::ask`. Each type defines its response, its timeout,
 //! and the variants of `Question` and `Answered` that carry the request and the response. The meaning of each request
 //! is documented on its variant.
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -315,6 +316,10 @@ requests! {
     Migrations {} -> MigrationTotals, Reads within 2_000 ms {
         Question::Migrations;
         Answered::Migrations(totals) => totals.0
+    }
+    Duplicates {} -> BTreeMap<NodeId, String>, Reads within 2_000 ms {
+        Question::Duplicates;
+        Answered::Duplicates(duplicates) => duplicates.0
     }
     ReachedBounds {} -> Vec<ReachedBound>, Reads within 2_000 ms {
         Question::ReachedBounds;

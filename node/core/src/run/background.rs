@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::STORAGE_VERSION;
+use model::planted::{self, Bug};
 use storage::engine::{Engine, housekeeping};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -14,7 +15,7 @@ use crate::access::keep_tokens;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::judge::Judge;
 use crate::config::OnFailure;
-use crate::peer::directory::Member;
+use crate::peer::directory::Registry;
 use crate::peer::listener::{self, Server};
 use crate::peer::messages::Heartbeat;
 use crate::peer::{heartbeat, memory};
@@ -46,7 +47,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
     running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
     running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone(), engine.clone())));
-    running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_addresses()));
+    running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_members()));
     running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
     running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
     running.spawn(tasks.endless("replica renewal", cluster.clone().renew_replicas()));
@@ -131,7 +132,11 @@ async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>, engine: Arc<dyn
         let now = image.borrow_and_update().clone();
         rooms.archiver.follow(&now);
         directory.retire(now.retired.clone());
-        directory.learn(now.nodes.values().filter_map(|node| member(node)));
+        // An image from before this directory's registration is older than the members that the node got on joining.
+        let is_registered = now.nodes.get(&directory.node()).is_some_and(|me| me.store == directory.store());
+        if is_registered || planted::is(Bug::PositionOutlivesBoot) {
+            directory.update(Registry::of(&now));
+        }
 
         let level = now.feature(STORAGE_VERSION);
         let bootstrap = bootstrap.clone();
@@ -145,12 +150,6 @@ async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>, engine: Arc<dyn
             return;
         }
     }
-}
-
-fn member(node: &model::controller::Node) -> Option<Member> {
-    let peer = node.listeners.get("peer")?;
-    let host = if peer.host.contains(':') { format!("[{}]", peer.host) } else { peer.host.clone() };
-    Some(Member { node: node.id, store: node.store, address: format!("{host}:{}", peer.port) })
 }
 
 /// Updates the in-sync replicas and the polled gauges. With thousands of partitions that is slow, and runs less often.

@@ -24,12 +24,14 @@ use crate::tasks::Tasks;
 
 /// The open data folder.
 pub(super) struct Store {
-    engine: Arc<dyn storage::Engine>,
-    identity: storage::Identity,
+    pub engine: Arc<dyn storage::Engine>,
+    pub identity: storage::Identity,
+    /// The directory is marked as unusable, and is open only for a recheck.
+    pub is_marked: bool,
     /// The partitions that this node led, after a clean shutdown.
     led_at_shutdown: Option<raft::Terms>,
     writer: storage::Writer,
-    reader: storage::Reader,
+    pub reader: storage::Reader,
 }
 
 /// What the tasks of a node work with.
@@ -44,10 +46,15 @@ pub(super) struct Parts {
     pub on_failure: OnFailure,
 }
 
-pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error> {
+pub(super) fn open_store(config: &Config, seams: &Seams, may_be_marked: bool) -> Result<Store, Error> {
     let engine = seams.engine.open(&config.data, &config.storage)?;
     let owner = storage::Owner { node: NodeId(config.node_id), cluster: config.cluster_id.clone() };
-    let identity = storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random()))?;
+    let (identity, is_marked) = match storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random())) {
+        Err(marked @ storage::Error::Condemned(_)) if may_be_marked => {
+            (storage::identity::read(engine.as_ref())?.ok_or(marked)?, true)
+        }
+        claimed => (claimed?, false),
+    };
     let led_at_shutdown = storage::identity::take_clean_shutdown(engine.as_ref())?;
 
     let options = storage::Options {
@@ -56,7 +63,7 @@ pub(super) fn open_store(config: &Config, seams: &Seams) -> Result<Store, Error>
         ..storage::Options::default()
     };
     let (writer, reader) = storage::open(engine.clone(), options)?;
-    Ok(Store { engine: writer.guard(engine), identity, led_at_shutdown, writer, reader })
+    Ok(Store { engine: writer.guard(engine), identity, is_marked, led_at_shutdown, writer, reader })
 }
 
 /// Recalls what the disk knows of the other nodes. Each link is dialled on its first use, and ends with `stop`.

@@ -1,11 +1,13 @@
 //! The called side of founding and joining: answers probes, takes part in a founding once, takes joiners in.
-use model::controller::{self, Code, Command, Placing, Registration, Terms};
+use model::controller::Registration;
 
+use super::admission::{self, Rejection};
 use super::{Bootstrap, Error, Roster};
-use crate::access::Permit;
-use crate::cluster::{Cluster, outcome};
+use crate::peer::directory::Registry;
 use crate::peer::hello::Hello;
+use crate::peer::identity;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joined, Joining, Seen};
+use crate::seams::formats::V20;
 
 const REGISTRATION_BYTES_MAX: usize = 64 << 10;
 
@@ -19,7 +21,7 @@ impl Bootstrap {
             BootstrapRequest::Probe => Ok(BootstrapResponse::Seen(self.seen())),
             BootstrapRequest::Found(founding) => self.take_part(&founding).map(|()| BootstrapResponse::Founded),
             BootstrapRequest::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
-                self.register_joiner(joining).await
+                self.register_joiner(&from, joining).await
             }
             BootstrapRequest::Join(_) => Err(Error::NotItself),
         }
@@ -68,8 +70,8 @@ impl Bootstrap {
         self.decide(Roster::founded(&self.me(), founding))
     }
 
-    /// Registers a joining node with the controller. A refusal of the controller becomes [`BootstrapResponse::Never`].
-    async fn register_joiner(&self, joining: Joining) -> Result<BootstrapResponse, Error> {
+    /// Registers a joining node with the controller. A rejection is a response, not an error.
+    async fn register_joiner(&self, from: &Hello, joining: Joining) -> Result<BootstrapResponse, Error> {
         let cluster_id = self.directory().cluster().ok_or(Error::NoCluster)?;
         let cluster = self.cluster.get().ok_or(Error::NoCluster)?;
         let registration: Registration = storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX)?;
@@ -77,30 +79,20 @@ impl Bootstrap {
             return Err(Error::NotItself);
         }
         let node = registration.id;
-        let what = Placing::ReplaceStore(registration.clone());
-        let mut refusal = register(cluster, Command::RegisterNode(registration)).await?;
-        // Only an empty folder asks to join, so the node has lost its previous data.
-        if refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DuplicateRegistration) {
-            if !cluster.has_gone(node) {
-                return Ok(BootstrapResponse::Never(format!(
-                    "node {node} was running a moment ago with a different data directory"
-                )));
+        match admission::register(cluster, &joining.me, registration).await? {
+            Ok(()) => {}
+            Err(Rejection::Duplicate(_)) if from.formats.newest >= V20 => {
+                self.directory().note_duplicate(from);
+                return Ok(BootstrapResponse::Duplicate(identity::duplicate(node)));
             }
-            refusal = register(cluster, Command::Place { terms: Terms::default(), what }).await?;
+            Err(rejection) => return Ok(BootstrapResponse::Never(rejection.to_string())),
         }
-        if let Some(refusal) = refusal {
-            return Ok(BootstrapResponse::Never(refusal.to_string()));
-        }
-        let registered = cluster.image().nodes.get(&node).map(|node| node.controller());
-        let replica = registered.ok_or(Error::NotRegistered)?;
+
+        let image = cluster.image();
+        let replica = image.nodes.get(&node).ok_or(Error::NotRegistered)?.controller();
         tracing::info!(node = node.0, %replica, "a node is joining the cluster");
-        self.directory().learn([joining.me]);
+        self.directory().update(Registry::of(&image));
         let members = self.directory().members();
         Ok(BootstrapResponse::Joined(Joined { cluster: cluster_id, replica, members }))
     }
-}
-
-/// Runs `command` and returns the controller's refusal, if any.
-async fn register(cluster: &Cluster, command: Command) -> Result<Option<controller::Error>, Error> {
-    Ok(outcome::node(cluster.control(Permit::node(command)).await?.outcome)?.err())
 }

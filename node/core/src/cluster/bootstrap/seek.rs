@@ -1,7 +1,7 @@
 //! The calling side of bootstrap: probes the seeds until this node belongs to a cluster.
 //! The founder with the lowest id decides, once all expected founders see exactly each other with empty folders.
 //! Any node may restart at any point, because a decision is on disk before it is announced.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::{Bootstrap, Error, Roster};
 use crate::base::Membership;
 use crate::peer::directory::Member;
+use crate::peer::hello::Testimony;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joining, Seen};
 
 /// Between two rounds of probes.
@@ -20,7 +21,7 @@ const ROUND: Duration = Duration::from_millis(150);
 /// The delay after a refusal. Most refusals need an operator, but a node that lost its folder is accepted as soon as
 /// its previous process counts as gone.
 const REFUSED_ROUND: Duration = Duration::from_secs(1);
-/// How often the members' addresses are refreshed while the controller has no leader.
+/// How often the members are refreshed while the controller has no leader.
 const REFRESH: Duration = Duration::from_secs(1);
 
 impl Bootstrap {
@@ -209,28 +210,40 @@ impl Bootstrap {
                 tracing::info!(cluster = joined.cluster, "joined a cluster");
                 self.decide(Roster::joined(joined)).map(|()| Membership::Member)
             }
-            Ok((_, BootstrapResponse::Never(reason), _)) => Ok(Membership::Refused(format!(
-                "cluster {cluster} rejected this node: {reason}. If this error persists, start the node with its \
-                 original data directory, or give it a new node id"
-            ))),
+            Ok((_, BootstrapResponse::Never(reason), _)) => {
+                Ok(Membership::Refused(format!("cluster {cluster} rejected this node: {reason}")))
+            }
+            Ok((_, BootstrapResponse::Duplicate(reason), _)) => {
+                self.directory().condemn(reason.clone());
+                Ok(Membership::Refused(reason))
+            }
             Ok(_) => Ok(Membership::Seeking(format!("{address} sent an unexpected response to the join request"))),
             Err(error) => Ok(Membership::Seeking(format!("cannot join the cluster through {address}: {error}"))),
         }
     }
 
-    /// While the controller has no leader here, asks the seeds where the members are now: addresses may have changed.
-    pub async fn refresh_addresses(self: Arc<Self>) {
+    /// While the controller has no leader here, asks the other nodes who the members are now, and where. Their
+    /// addresses may have changed, or all voters that this node knows may have been replaced.
+    pub async fn refresh_members(self: Arc<Self>) {
         loop {
             sleep(REFRESH).await;
-            let settled = self.cluster.get().is_some_and(|cluster| cluster.controller().is_some());
-            if settled {
+            let has_leader = self.cluster.get().is_some_and(|cluster| cluster.controller().is_some());
+            if has_leader || self.state.lock().roster.is_none() {
                 continue;
             }
             let ours = self.directory().cluster();
             for (_, seen) in self.probe(&self.others()).await.0 {
                 if seen.cluster == ours {
-                    self.directory().hear(seen.me.node, seen.me.store, seen.me.address);
+                    self.directory().relocate(seen.me);
                 }
+            }
+
+            let me = self.directory().node();
+            let members = self.directory().members().into_iter().filter(|member| member.node != me);
+            let addresses: BTreeSet<String> = members.map(|member| member.address).chain(self.others()).collect();
+            let inquiries = addresses.iter().map(|address| self.peers.connector().inquire(address));
+            for Testimony { hello, starts, registry, .. } in join_all(inquiries).await.into_iter().flatten() {
+                self.directory().update_from(&hello, &starts, registry);
             }
         }
     }

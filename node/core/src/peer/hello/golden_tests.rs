@@ -49,6 +49,7 @@ fn lanes() {
             Probe: Lane::Probe;
             AppendBulk: Lane::AppendBulk;
             QueueBulk: Lane::QueueBulk;
+            Inquiry: Lane::Inquiry;
         });
     });
 }
@@ -107,7 +108,7 @@ async fn a_hello_in_format_14_is_rejected_in_that_format() {
     for hello in hellos {
         let (mut near, mut far) = Stream::pair();
         near.write_all(&hello).await.unwrap();
-        let logged = answer(&mut far, &called).await.unwrap_err().to_string();
+        let logged = answer(&mut far, &called, &nobody).await.unwrap_err().to_string();
         let sent = read::<Answer>(&mut near, BASELINE).await.unwrap().expect_err("a rejection");
         assert_eq!(sent.0, logged);
         assert!(logged.starts_with("peer format 14 is too old: a rolling upgrade must start from"), "{logged}");
@@ -119,5 +120,19 @@ fn starts_and_the_verdict_on_a_fork() {
     check("17/hello", |golden| {
         pin((&mut *golden, NAMED), "Starts", &vec![Start { boot: 1 << 33, synced: 70_000 }]);
         pin((&mut *golden, HELLO), "Verdict, forked", &Verdict::Err(PeerRejection::Forked("forked".to_owned())));
+    });
+}
+
+#[test]
+fn evidence_members_and_the_verdict_on_a_duplicate() {
+    check("20/hello", |golden| {
+        let run = storage::runs::Run { store: StoreId(u64::MAX / 3), boot: 1 << 33, synced: 70_000 };
+        let member =
+            crate::peer::directory::Member { node: NodeId(1), store: run.store, address: "n1:9094".to_owned() };
+        let duplicate = PeerRejection::Duplicate("a duplicate".to_owned());
+
+        pin((&mut *golden, V20), "Evidence", &Report(Evidence { synced: 70_001, run: Some(run) }));
+        pin((&mut *golden, V20), "Registry", &Registry { version: 300, members: vec![member] });
+        pin((&mut *golden, HELLO), "Verdict, a duplicate", &Verdict::Err(duplicate));
     });
 }

@@ -22,6 +22,11 @@ fn directory(node: u32, store: u64, cluster: Option<&str>) -> Directory {
     directory
 }
 
+/// The called side, on a network where no other process answers.
+async fn answer(io: &mut Stream, directory: &Directory) -> io::Result<Hello> {
+    super::answer(io, directory, &nobody).await
+}
+
 fn directory_of(node: u32) -> Directory {
     directory(node, u64::from(node) * 10, Some("c"))
 }
@@ -66,14 +71,14 @@ async fn a_member_that_moved_is_called_where_it_says_it_is() {
     let (called, answered) = tokio::join!(call(&mut near, &moved, Lane::Bootstrap, None), answer(&mut far, &leader));
     assert!(called.is_ok() && answered.is_ok());
     assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
-    leader.learn(old);
+    leader.update(Registry { version: 1, members: old });
     assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"), "an old registration came later");
     assert_eq!(moved.address(NodeId(2)).as_deref(), Some("n2:1"), "a node that names no address keeps its own");
-    leader.hear(NodeId(1), StoreId(11), "thief:1".to_owned());
+    leader.relocate(Member { node: NodeId(1), store: StoreId(11), address: "thief:1".to_owned() });
     assert_eq!(leader.address(NodeId(1)).as_deref(), Some("elsewhere:7"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
     let disk = SimDisk::new(1);
     let write = |count| {
@@ -95,7 +100,8 @@ async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
     disk.backup();
     assert!(meet(&start(1)).await.is_ok());
     write(2);
-    called.record_synced(NodeId(1), StoreId(10), disk.open().synced());
+    assert!(called.record_heartbeat(&start(1).hello(Lane::Control), disk.open().synced()));
+    tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(meet(&start(2)).await.is_ok(), "a restart has all that was synced");
     assert!(disk.restore());
     let old = start(3);
@@ -103,6 +109,61 @@ async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
     assert!(old.condemned().await.contains("up to write 5"));
     write(2);
     assert!(meet(&start(4)).await.is_ok(), "the right disk is back");
+
+    assert!(disk.restore());
+    let resumed = start(4);
+    assert_eq!(meet(&resumed).await.unwrap_err().to_string(), RESUMED);
+    assert!(resumed.condemned().await.contains("resumed from a memory snapshot"));
+}
+
+#[tokio::test]
+async fn a_clone_is_condemned_if_the_original_answers_at_its_address() {
+    let (original, witness) = (directory_of(1), directory_of(2));
+    assert!(handshake(&original, &witness).await.iter().all(Result::is_ok));
+    let clone = Directory::new(NodeId(1), StoreId(10), 2);
+    clone.set_cluster("c".to_owned());
+    clone.set_address("clone:1".to_owned());
+
+    let inquire = |address: String| -> BoxFuture<'static, io::Result<Hello>> {
+        assert_eq!(address, "n1:1");
+        Box::pin(std::future::ready(Ok(original.hello(Lane::Inquiry))))
+    };
+    let (mut near, mut far) = Stream::pair();
+    let calling = call(&mut near, &clone, Lane::Control, Some(NodeId(2)));
+    let (called, answered) = tokio::join!(calling, super::answer(&mut far, &witness, &inquire));
+
+    assert!(called.is_err() && answered.is_err());
+    assert!(clone.condemned().await.contains("while another process ran as node 1"));
+    assert_eq!(witness.duplicates(), [(NodeId(1), "clone:1".to_owned())].into());
+    assert_eq!(witness.address(NodeId(1)).as_deref(), Some("n1:1"));
+}
+
+#[tokio::test]
+async fn a_call_for_another_node_changes_nothing_on_the_called_node() {
+    let (caller, called) = (directory_of(1), directory_of(2));
+    let (mut near, mut far) = Stream::pair();
+    let calling = async move { call(&mut near, &caller, Lane::Subjects, Some(NodeId(3))).await };
+    let (near, far) = tokio::join!(calling, answer(&mut far, &called));
+
+    assert_eq!(near.unwrap_err().to_string(), "this address belongs to node 2, not node 3");
+    assert!(far.is_err());
+    assert_eq!(called.formats_of(NodeId(1), StoreId(10)), None);
+}
+
+#[tokio::test]
+async fn an_inquiry_records_nothing_and_shows_the_members_only_to_their_cluster() {
+    let called = directory_of(2).rechecking();
+    for (cluster, members) in [(Some("c"), 3), (Some("other"), 0), (None, 0)] {
+        let caller = directory(1, 10, cluster);
+        let (mut near, mut far) = Stream::pair();
+        let (testimony, answered) = tokio::join!(inquire(&mut near, &caller), answer(&mut far, &called));
+        assert_eq!(testimony.unwrap().registry.members.len(), members);
+        assert_eq!(answered.unwrap().lane, Lane::Inquiry);
+    }
+    assert_eq!(called.formats_of(NodeId(1), StoreId(10)), None);
+
+    let [refused, _] = handshake(&directory_of(1), &called).await;
+    assert_eq!(refused.unwrap_err().to_string(), "node 2 is rechecking its data directory");
 }
 
 #[tokio::test(start_paused = true)]
