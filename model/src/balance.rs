@@ -2,12 +2,16 @@
 //! Invariants: a partition keeps its number of replicas (but in `replication`), each on another node, and never loses a
 //! rack; nothing moves to a node that takes nothing; a move only makes loads more equal, so that planning ends and a
 //! plan of the planned cluster is empty. Same input, same plan: ties go to the lower node id and the earlier partition.
+//!
+//! A rebalance plans only copies that fit on the disks (`space`), so a later plan may move more once space is freed.
+//! The other plans prefer nodes with space, but cannot omit a copy. Their callers check [`Fleet::shortages`].
 
 mod leaders;
 mod leaving;
 mod racks;
 mod replication;
 mod risk;
+mod space;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +25,7 @@ pub use leaving::{Departure, Loss, plan_departure};
 pub use racks::RackLayout;
 pub use replication::plan_replication;
 pub use risk::{Risk, quorum_lost};
+pub use space::{DiskSpace, Disks, Shortage};
 
 /// The weight of a replica besides its bytes: it stands for memory, heartbeats and future writes.
 const REPLICA_BYTES: u64 = 1 << 20;
@@ -59,6 +64,7 @@ pub struct Piece {
 pub struct Fleet {
     pub nodes: BTreeMap<NodeId, Carrier>,
     pub pieces: Vec<Piece>,
+    pub disks: Disks,
 }
 
 /// A planned change of a partition's nodes, or of their order.
@@ -72,6 +78,13 @@ pub struct Move {
     pub to: Vec<NodeId>,
     /// Bytes to copy: 0 when only the preferred leader changes.
     pub bytes: u64,
+}
+
+impl Move {
+    /// The nodes that receive a copy.
+    pub fn targets(&self) -> impl Iterator<Item = NodeId> {
+        self.to.iter().copied().filter(move |node| !self.from.contains(node))
+    }
 }
 
 /// What a node carries.
@@ -105,6 +118,8 @@ pub enum Why {
     NoNode(NodeId),
     /// This node is down. Its replica stays, because waiting for the node is cheaper than copying.
     Down(NodeId),
+    /// The copy does not fit on the node that should receive it.
+    NoSpace(Shortage),
 }
 
 /// The planned moves, and the load of each node before and after them.
@@ -134,6 +149,7 @@ impl fmt::Display for Why {
                 write!(f, "moving the replica off node {node} would leave the partition in fewer racks")
             }
             Why::Down(node) => write!(f, "node {node} is down; the replica stays there until the node returns"),
+            Why::NoSpace(shortage) => fmt::Display::fmt(shortage, f),
         }
     }
 }
@@ -142,6 +158,17 @@ impl Plan {
     /// Bytes to copy in all.
     pub fn bytes(&self) -> u64 {
         self.moves.iter().map(|one| one.bytes).sum()
+    }
+
+    /// One shortage for each node whose disk keeps a partition from moving.
+    pub fn shortages(&self) -> Vec<Shortage> {
+        let mut by_node = BTreeMap::new();
+        for stay in &self.stays {
+            if let Why::NoSpace(shortage) = stay.why {
+                by_node.insert(shortage.node, shortage);
+            }
+        }
+        by_node.into_values().collect()
     }
 }
 
@@ -163,16 +190,21 @@ pub fn plan_leaving(fleet: &Fleet) -> Plan {
     draft.into_plan(before)
 }
 
-/// New target nodes for a move that has lost one of its targets, or `None` if no node can step in. A node that the move
-/// vacates is the last choice.
+/// New nodes for a move that has lost one of its targets, or `None` if no node with enough space can step in. A node
+/// that the move vacates is the last choice.
 pub fn replace(fleet: &Fleet, one: &Move, is_lost: impl Fn(NodeId) -> bool) -> Option<Vec<NodeId>> {
     let place = fleet.pieces.iter().position(|piece| piece.topic == one.topic && piece.index == one.index)?;
+    let piece = &fleet.pieces[place];
     let mut draft = Draft::of(fleet);
     draft.fixed.clear();
     draft.placed[place].clone_from(&one.to);
     let left: Vec<NodeId> = one.from.iter().copied().filter(|node| !one.to.contains(node)).collect();
-    for lost in one.to.iter().copied().filter(|node| !one.from.contains(node) && is_lost(*node)) {
+    for lost in one.targets().filter(|node| is_lost(*node)) {
         let to = draft.lightest(place, lost, &left)?;
+        if draft.disks.shortage_with(piece, to).is_some() {
+            return None;
+        }
+        draft.disks.add_copy(piece, to);
         draft.placed[place] = draft.replaced(place, lost, to);
     }
     Some(draft.placed[place].clone())
@@ -197,6 +229,8 @@ struct Draft<'a> {
     /// Partitions that must not move.
     fixed: BTreeSet<usize>,
     stays: Vec<Stay>,
+    /// The fleet's disks, with the copies of this plan.
+    disks: Disks,
 }
 
 impl<'a> Draft<'a> {
@@ -204,8 +238,9 @@ impl<'a> Draft<'a> {
         let loads = fleet.nodes.keys().map(|node| (*node, Load::default())).collect();
         let held = fleet.nodes.keys().map(|node| (*node, BTreeSet::new())).collect();
         let layout = RackLayout::new(fleet.nodes.iter().map(|(node, carrier)| (*node, carrier.rack.as_deref())));
+        let disks = fleet.disks.clone();
         let mut draft =
-            Draft { fleet, layout, placed: Vec::new(), loads, held, fixed: BTreeSet::new(), stays: Vec::new() };
+            Draft { fleet, layout, placed: Vec::new(), loads, held, fixed: BTreeSet::new(), stays: Vec::new(), disks };
         for (place, piece) in fleet.pieces.iter().enumerate() {
             draft.placed.push(piece.replicas.clone());
             for (rank, node) in piece.replicas.iter().enumerate() {
@@ -292,11 +327,27 @@ impl<'a> Draft<'a> {
         self.placed[place] = self.replaced(place, from, to);
         self.count(place, from, is_leader, -1);
         self.count(place, to, is_leader, 1);
+
+        let piece = &self.fleet.pieces[place];
+        if !piece.replicas.contains(&from) {
+            self.disks.remove_copy(piece, from);
+        }
+        if !piece.replicas.contains(&to) {
+            self.disks.add_copy(piece, to);
+        }
+    }
+
+    /// Relocates a replica if its copy fits, and otherwise records why the replica stays.
+    fn relocate_if_it_fits(&mut self, place: usize, from: NodeId, to: NodeId) {
+        match self.disks.shortage_with(&self.fleet.pieces[place], to) {
+            Some(shortage) => self.stay(place, Why::NoSpace(shortage)),
+            None => self.relocate(place, from, to),
+        }
     }
 
     /// Moves replicas off the leaving nodes, the largest first.
-    /// With `spread`, also moves a replica if that spreads the partition more evenly across racks.
-    fn relocate_all(&mut self, spread: bool) {
+    /// A rebalance also moves a replica if that spreads the partition more evenly across racks.
+    fn relocate_all(&mut self, is_rebalance: bool) {
         let mut order: Vec<usize> = (0..self.placed.len()).filter(|place| !self.fixed.contains(place)).collect();
         order.sort_by_key(|place| (std::cmp::Reverse(self.fleet.pieces[*place].bytes), *place));
         for place in order {
@@ -304,28 +355,30 @@ impl<'a> Draft<'a> {
                 let Some(carrier) = self.carrier(from) else { continue };
                 if carrier.leaves {
                     match self.lightest(place, from, &[]) {
+                        Some(to) if is_rebalance => self.relocate_if_it_fits(place, from, to),
                         Some(to) => self.relocate(place, from, to),
                         None if self.has_free_node(place) => self.stay(place, Why::NoPlace(from)),
                         None => self.stay(place, Why::NoNode(from)),
                     }
                 } else if !carrier.takes {
                     self.stay(place, Why::Down(from));
-                } else if spread
+                } else if is_rebalance
                     && let Some(to) = self.lightest(place, from, &[])
                     && self.crowding_change(place, from, to).is_lt()
                 {
-                    self.relocate(place, from, to);
+                    self.relocate_if_it_fits(place, from, to);
                 }
             }
         }
     }
 
-    /// The best node for the replica on `from`. Prefers the rack with the fewest replicas of the partition, then nodes
-    /// outside `last`, then the lightest load.
+    /// The best node for the replica on `from`. Prefers a disk on which the copy fits, then the rack with the fewest
+    /// replicas of the partition, then nodes outside `last`, then the lightest load.
     fn lightest(&self, place: usize, from: NodeId, last: &[NodeId]) -> Option<NodeId> {
         let may = self.fleet.nodes.keys().copied().filter(|to| self.may_go(place, from, *to));
         let crowding = |to: NodeId| self.layout.crowding(&self.replaced(place, from, to));
-        may.min_by_key(|to| (crowding(*to), last.contains(to), self.weight(*to), *to))
+        let missing_bytes = |to: NodeId| self.disks.missing_bytes(&self.fleet.pieces[place], to);
+        may.min_by_key(|to| (missing_bytes(*to), crowding(*to), last.contains(to), self.weight(*to), *to))
     }
 
     /// Moves replicas from nodes that carry more than the mean to those that carry less, until all are near it.
@@ -336,6 +389,16 @@ impl<'a> Draft<'a> {
         let slack = mean * TOLERANCE_PERCENT / 100;
         while let Some((place, from, to)) = self.next_move(&taking, mean, slack) {
             self.relocate(place, from, to);
+        }
+
+        // If unlimited disks would allow a further move, the plan says which disk is too small.
+        let disks = std::mem::take(&mut self.disks);
+        let wanted = self.next_move(&taking, mean, slack);
+        self.disks = disks;
+        if let Some((place, _, to)) = wanted
+            && let Some(shortage) = self.disks.shortage_with(&self.fleet.pieces[place], to)
+        {
+            self.stay(place, Why::NoSpace(shortage));
         }
     }
 
@@ -365,6 +428,7 @@ impl<'a> Draft<'a> {
         let movable: Vec<(u64, usize)> = held
             .filter(|place| self.weight_of(*place) < gap && self.may_go(*place, from, to))
             .filter(|place| self.crowding_change(*place, from, to).is_le())
+            .filter(|place| self.disks.shortage_with(&self.fleet.pieces[*place], to).is_none())
             .map(|place| (self.weight_of(place), place))
             .collect();
         let fitting = movable.iter().filter(|(weight, _)| *weight <= wish);

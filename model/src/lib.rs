@@ -41,6 +41,7 @@ pub mod stream;
 pub mod subject;
 pub mod tally;
 pub mod transaction;
+pub mod units;
 
 pub use ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
 pub use machine::{At, Effect, Out, Reply, Write};

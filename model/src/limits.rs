@@ -114,6 +114,11 @@ pub const PRODUCER_ID_BLOCK_MAX: i64 = 1_000_000;
 
 /// Moves of one operation: one controller entry must describe them all; what is left over is planned anew.
 pub const OPERATION_MOVES_MAX: usize = 10_000;
+/// Partitions that all operations together change at a time, so that their copies leave room for clients.
+pub const MOVES_AT_ONCE: usize = 8;
+/// How long an operation waits for a silent target node. Longer than a restart or a reboot, after which a copy
+/// continues where it stopped.
+pub const TARGET_TIMEOUT_MINUTES: u64 = 5;
 /// Operations that have not ended: each is looked at several times a second.
 pub const OPERATIONS_OPEN_MAX: usize = 64;
 /// Ended operations that operators can still look up.

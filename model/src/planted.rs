@@ -167,6 +167,8 @@ bugs! {
     TokenExpiryIgnored = "a login does not check the token's expiry time (an old token still proves its user)",
     TokenAudienceIgnored = "a login does not check the token's audience (any service can replay the tokens that it receives)",
     OtherIssuersKeyAccepted = "the keys of all issuers verify a token (one issuer can impersonate the users of another)",
+    CopyIgnoresReserve = "neither the planner nor a copy looks at the free disk space (a decommission fills every disk)",
+    PausedTargetGivenUp = "an operation gives up a target node after a few missed heartbeats, and still reports success (a rebalance moves nothing)",
 }
 
 impl Bug {

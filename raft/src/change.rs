@@ -46,7 +46,7 @@ pub struct LeaderView {
     pub is_committed: bool,
     /// The replicas whose nodes are alive.
     pub alive: BTreeSet<ReplicaId>,
-    /// For each replica that has responded: the bytes that it lacks, up to the commit index of the previous plan.
+    /// For each replica that accepts entries: the bytes that it lacks, up to the commit index of the previous plan.
     pub missing: BTreeMap<ReplicaId, u64>,
 }
 
@@ -133,8 +133,13 @@ impl Group {
     ) -> LeaderView {
         let members = metrics.voter_sets.iter().flatten().chain(&metrics.status.learners);
         let all: BTreeSet<ReplicaId> = members.chain(&goal.voters).chain(&goal.learners).copied().collect();
+        let rejected = self.published().rejected.lock().clone();
         let missing = |replica: &ReplicaId| {
             let matched = metrics.matched.get(replica).copied().flatten()?;
+            // A replica that waits for disk space could not store the entry that promotes it, however little it lacks.
+            if rejected.get(replica).is_some_and(|backlog| matched < *backlog.end()) {
+                return None;
+            }
             Some((*replica, self.bytes_between(matched, before?)))
         };
         LeaderView {

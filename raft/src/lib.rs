@@ -31,6 +31,7 @@ mod purge;
 mod quarantine;
 mod read_ahead;
 mod recovery;
+mod reserve;
 mod roles;
 mod settings;
 mod sleep;
@@ -68,6 +69,7 @@ pub use group::{Group, Proposed, send_commit_notices};
 pub use groups::RaftGroups;
 pub use owner::owner;
 pub use purge::Space;
+pub use reserve::DiskReserve;
 pub use sleep::rules::{ClusterView, Neighbour};
 pub use status::{Mark, Metrics, Status, purged_index, voted_term};
 pub use storage::identity::Terms;
@@ -104,4 +106,6 @@ pub struct Options {
     pub disk_queue_bytes_max: usize,
     /// Is told of the writes to partitions.
     pub fairness: Arc<Fairness>,
+    /// The free disk space that replicas leave when they catch up.
+    pub reserve: Arc<DiskReserve>,
 }

@@ -3,6 +3,7 @@
 //! not a success the pipeline ends; every request has a deadline. Must never retry an append by itself.
 
 use std::future::Future;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,6 +122,8 @@ impl Peer {
     fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> impl Future<Output = AppendResult> + Send + 'static {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let rejection = backlog(&request).map(|backlog| (self.published.clone(), backlog));
+        let to = self.to;
         let in_flight = (self.appends == Lane::Append).then(|| self.window.begin_append(wire::entry_bytes(&request)));
         let request = self.in_readable_form(request);
         let (head, body) = wire::append(request, self.published.digest(), !self.sleep_state.is_awake());
@@ -132,6 +135,11 @@ impl Peer {
                 Err(_) if planted::is(Bug::CommitWithoutQuorum) => Answer::Appended,
                 answer => answer?,
             };
+            if answer == Answer::Refused(Refusal::Stopped)
+                && let Some((published, backlog)) = rejection
+            {
+                published.rejected.lock().insert(to, backlog);
+            }
             append_result(answer, previous, last)
         }
     }
@@ -168,7 +176,15 @@ impl Peer {
     async fn enter_window(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<OwnedSemaphorePermit> {
         let bytes = wire::entry_bytes(request);
         let is_late = request.prev_log_id < request.leader_commit && bytes >= WINDOWED_BYTES_MIN;
-        if is_late && self.group != GroupId::CONTROLLER { self.window.enter(bytes).await } else { None }
+        if !is_late || self.group == GroupId::CONTROLLER {
+            return None;
+        }
+
+        let rejected = self.published.rejected.lock().get(&self.to).map(|backlog| *backlog.start());
+        if request.entries.first().is_some_and(|first| Some(first.log_id.index) == rejected) {
+            self.window.retries.pass(bytes).await;
+        }
+        self.window.enter(bytes).await
     }
 
     async fn ask_vote(&self, call: Call, option: RPCOption) -> Result<VoteResponse<TypeConfig>, RpcError> {
@@ -205,6 +221,13 @@ where
         }
         Some((request, (input, has_readers)))
     })
+}
+
+/// The indexes from the request's first entry to the commit index. `None` unless that entry is committed.
+fn backlog(request: &AppendEntriesRequest<TypeConfig>) -> Option<RangeInclusive<u64>> {
+    let first = request.entries.first()?.log_id.index;
+    let committed = request.leader_commit.as_ref()?.index;
+    (first <= committed).then_some(first..=committed)
 }
 
 fn unexpected(answer: &Answer) -> RpcError {

@@ -1,7 +1,9 @@
 //! The applied state of a group, shared between the state machine that writes it and the tasks that read it.
 //! Must never hold the lock across an await.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -114,6 +116,8 @@ pub(crate) struct Published {
     pub(crate) deadline_news: Notify,
     pub(crate) tasks: Tasks,
     pub(crate) commit_notices: CommitNotices,
+    /// On a leader: the committed entries that each replica lacked when it last rejected some of them.
+    pub(crate) rejected: Mutex<BTreeMap<ReplicaId, RangeInclusive<u64>>>,
     /// Closes when the state machine and all its snapshot builders are dropped.
     ended: watch::Receiver<()>,
 }
@@ -167,6 +171,7 @@ impl Published {
             deadline_news: Notify::new(),
             tasks: Tasks::default(),
             commit_notices: CommitNotices::default(),
+            rejected: Mutex::default(),
             ended,
         }
     }

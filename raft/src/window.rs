@@ -13,9 +13,13 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::settings::{APPEND_BYTES_PER_SECOND_MIN, APPEND_DEADLINE, FRAME_BYTES, FRAMES_IN_FLIGHT};
+use crate::throttle::Throttle;
 
 /// The size of a window: as much as one group may have in flight.
 pub(crate) const WINDOW_BYTES: usize = FRAMES_IN_FLIGHT * FRAME_BYTES;
+/// The rate at which a node is offered entries that it has rejected. A full disk can reject the entries of hundreds of
+/// groups for hours, and each group would retry twice a second.
+const RETRY_BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// The windows of all nodes.
 #[derive(Default)]
@@ -26,6 +30,7 @@ pub(crate) struct Windows(Mutex<BTreeMap<NodeId, Window>>);
 pub(crate) struct Window {
     catch_up: Arc<Semaphore>,
     bytes_in_flight: Arc<AtomicUsize>,
+    pub(crate) retries: Arc<Throttle>,
 }
 
 /// Counts the bytes of an append as in flight until it is dropped.
@@ -51,7 +56,8 @@ impl Windows {
 
 impl Window {
     fn new() -> Self {
-        Self { catch_up: Arc::new(Semaphore::new(WINDOW_BYTES)), bytes_in_flight: Arc::default() }
+        let retries = Arc::new(Throttle::new(RETRY_BYTES_PER_SECOND));
+        Self { catch_up: Arc::new(Semaphore::new(WINDOW_BYTES)), bytes_in_flight: Arc::default(), retries }
     }
 
     pub(crate) fn begin_append(&self, bytes: usize) -> AppendInFlight {

@@ -103,7 +103,7 @@ pub(crate) enum Refusal {
     NotOpen,
     #[error("the remote node has a different replica: {0}")]
     OtherReplica(ReplicaId),
-    #[error("the replica has stopped")]
+    #[error("the replica has stopped, or waits for disk space")]
     Stopped,
     #[error("the frame is malformed: {0}")]
     Malformed(String),

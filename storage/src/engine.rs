@@ -169,6 +169,16 @@ pub trait Engine: Send + Sync + 'static {
     fn disk_free(&self) -> Result<u64, Error> {
         self.disk_usage().map(|usage| usage.free)
     }
+
+    /// The further space that completed writes will take when the engine flushes them. Never blocks.
+    fn unflushed_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Equal for the stores that share a file system on one machine. `None` if unknown.
+    fn file_system(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Runs `job` with [`Engine::run_housekeeping`]. A running node uses this for writes that bypass the committer, so that

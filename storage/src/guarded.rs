@@ -78,6 +78,14 @@ impl Engine for Guarded {
     fn disk_free(&self) -> Result<u64, Error> {
         self.engine.disk_free()
     }
+
+    fn unflushed_bytes(&self) -> u64 {
+        self.engine.unflushed_bytes()
+    }
+
+    fn file_system(&self) -> Option<u64> {
+        self.engine.file_system()
+    }
 }
 
 #[cfg(test)]

@@ -322,6 +322,19 @@ impl Reader {
         self.engine.disk_free()
     }
 
+    /// The space that is left once the engine has flushed its completed writes.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub fn disk_spare(&self) -> Result<u64, Error> {
+        Ok(self.disk_free()?.saturating_sub(self.engine.unchecked().unflushed_bytes()))
+    }
+
+    /// See [`Engine::file_system`].
+    pub fn file_system(&self) -> Option<u64> {
+        self.engine.unchecked().file_system()
+    }
+
     /// Runs a read on the engine's blocking pool.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,

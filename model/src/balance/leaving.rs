@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fleet, Move, Piece, Stay, Why, plan_leaving};
+use super::{Fleet, Move, Piece, Shortage, Stay, Why, plan_leaving};
 use crate::ids::NodeId;
 
 /// What a partition loses when a node leaves and no equal node takes its place.
@@ -22,6 +22,8 @@ pub struct Departure {
     pub losses: Vec<(Move, Loss)>,
     /// The partitions that keep the node from leaving.
     pub stays: Vec<Stay>,
+    /// The disks on which the moves do not fit.
+    pub shortages: Vec<Shortage>,
 }
 
 /// Plans the moves that empty `node`. A partition takes a loss only if `accepts` it.
@@ -47,7 +49,7 @@ pub fn plan_departure(mut fleet: Fleet, node: NodeId, accepts: impl Fn(&Piece, L
             Why::NoPlace(other) | Why::NoNode(other) if other != node => continue,
             Why::NoPlace(_) => without_racks.get(&key).map(|one| ((*one).clone(), Loss::Rack)),
             Why::NoNode(_) => without_replica(piece, node).map(|one| (one, Loss::Replica)),
-            Why::Changing | Why::NoMajority => None,
+            Why::Changing | Why::NoMajority | Why::NoSpace(_) => None,
         };
         match way_out.filter(|(_, loss)| accepts(piece, *loss)) {
             Some((one, loss)) => {
@@ -58,6 +60,7 @@ pub fn plan_departure(mut fleet: Fleet, node: NodeId, accepts: impl Fn(&Piece, L
             None => departure.stays.push(stay),
         }
     }
+    departure.shortages = fleet.shortages(&departure.moves);
     departure
 }
 

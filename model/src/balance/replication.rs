@@ -1,4 +1,5 @@
-//! Plans a new replication factor for one topic. It only adds or only removes replicas; racks count before loads.
+//! Plans a new replication factor for one topic. It only adds or only removes replicas. Racks count first, then disk
+//! space, then loads.
 
 use std::cmp::Reverse;
 
@@ -15,6 +16,7 @@ pub fn plan_replication(fleet: &Fleet, topic: &str, replicas: usize) -> Option<V
             let node = draft.best_to_add(place)?;
             draft.placed[place].push(node);
             draft.count(place, node, false, 1);
+            draft.disks.add_copy(&fleet.pieces[place], node);
         }
         while draft.placed[place].len() > replicas {
             let node = draft.best_to_remove(place)?;
@@ -29,7 +31,10 @@ impl Draft<'_> {
     fn best_to_add(&self, place: usize) -> Option<NodeId> {
         let nodes = &self.placed[place];
         let free = self.fleet.nodes.keys().copied().filter(|node| self.takes(*node) && !nodes.contains(node));
-        free.min_by_key(|node| (self.layout.crowding(&[&nodes[..], &[*node]].concat()), self.weight(*node)))
+        free.min_by_key(|node| {
+            let crowding = self.layout.crowding(&[&nodes[..], &[*node]].concat());
+            (crowding, self.disks.missing_bytes(&self.fleet.pieces[place], *node), self.weight(*node))
+        })
     }
 
     /// A replica that is out of sync goes first, the preferred leader last.

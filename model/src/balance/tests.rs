@@ -1,5 +1,7 @@
 //! Example plans for small clusters, and properties of the plan for any cluster.
 
+mod space;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -27,7 +29,7 @@ fn piece(place: usize, bytes: u64, replicas: &[u32]) -> Piece {
 fn fleet(racks: &[Option<&str>], pieces: &[(u64, &[u32])]) -> Fleet {
     let nodes = (1..).zip(racks).map(|(node, rack)| (NodeId(node), carrier(*rack))).collect();
     let pieces = pieces.iter().enumerate().map(|(place, (bytes, nodes))| piece(place, *bytes, nodes)).collect();
-    Fleet { nodes, pieces }
+    Fleet { nodes, pieces, disks: Disks::default() }
 }
 
 /// The fleet as it is once the plan is carried out.
@@ -199,7 +201,7 @@ fn any_fleet() -> impl Strategy<Value = Fleet> {
             made
         };
         let pieces = pieces.into_iter().enumerate().map(make).collect();
-        Fleet { nodes, pieces }
+        Fleet { nodes, pieces, disks: Disks::default() }
     })
 }
 
@@ -238,7 +240,7 @@ proptest! {
         nodes in 2u32..8, sizes in proptest::collection::vec(1u64..20, 150..300), on in 1u32..8,
     ) {
         let pieces: Vec<Piece> = sizes.iter().enumerate().map(|(place, size)| piece(place, size * MIB, &[on % nodes + 1])).collect();
-        let fleet = Fleet { nodes: (1..=nodes).map(|node| (NodeId(node), carrier(None))).collect(), pieces };
+        let fleet = Fleet { nodes: (1..=nodes).map(|node| (NodeId(node), carrier(None))).collect(), pieces, ..Fleet::default() };
         let plan = plan(&fleet);
         let weight = |load: &Load| load.bytes + load.replicas as u64 * REPLICA_BYTES;
         let mean = plan.after.values().map(weight).sum::<u64>() / u64::from(nodes);
@@ -257,7 +259,7 @@ proptest! {
             on.rotate_left(first[place] % all.len());
             piece(place, 0, &on)
         };
-        let fleet = Fleet { nodes: all.iter().map(|node| (NodeId(*node), carrier(None))).collect(), pieces: (0..count).map(rotated).collect() };
+        let fleet = Fleet { nodes: all.iter().map(|node| (NodeId(*node), carrier(None))).collect(), pieces: (0..count).map(rotated).collect(), ..Fleet::default() };
         let plan = plan_leaders(&fleet);
         let leaders = || plan.after.values().map(|load| load.leaders);
         prop_assert!(leaders().max().unwrap() - leaders().min().unwrap() <= 1);

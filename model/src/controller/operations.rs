@@ -15,8 +15,10 @@ use crate::limits;
 use crate::named::Named;
 
 mod move_state;
+mod scheduler;
 
 pub use move_state::MoveState;
+pub use scheduler::{Round, Scheduler, Standing, TargetState};
 
 /// A long-running operation and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +78,7 @@ pub enum OperationState {
     /// Ended on demand.
     Cancelled,
     Finished,
-    /// It cannot be done; the note says why.
+    /// The moves that are not done were skipped; the note says why.
     Failed,
 }
 
@@ -144,7 +146,7 @@ pub struct Progress {
     pub id: u64,
     /// The indexes of newly finished moves.
     pub done: BTreeSet<u32>,
-    /// Moves that go elsewhere, because a node died.
+    /// Moves that go elsewhere, because a node died. An empty list marks a move that another change has overtaken.
     pub changed: BTreeMap<u32, Vec<NodeId>>,
     /// Moves to append to the plan.
     pub more: Vec<Move>,

@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::{GroupId, NodeId, PartitionIndex};
 use node_core::access::Caller;
 use node_core::base::PartitionRef;
-use node_core::cluster::{Quorum, TransferError};
+use node_core::cluster::{Quorum, TransferError, await_news};
 use node_core::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -34,6 +34,8 @@ pub async fn transfer(
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
+    // The partition may have just been created or moved through another node.
+    await_news(&rooms.cluster).await;
     let topic = rooms.image().any_topic(&topic).map(|topic| topic.id).ok_or(TransferError::UnknownPartition)?;
     let partition = PartitionRef { topic, index: PartitionIndex(partition) };
     led_by(rooms.cluster.operated_by(&caller)?.transfer(partition, to.node).await)

@@ -4,6 +4,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::NodeId;
 use node_core::access::Caller;
+use node_core::cluster::await_news;
 use node_core::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -37,7 +38,7 @@ pub struct Taking {
     responses((status = 200, description = "The result, with the reasons if the node cannot stop", body = CanStop),
         (status = "default", description = "The node does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
-    let node = known(&rooms, node)?;
+    let node = known(&rooms, node).await?;
     let risks: Vec<RiskView> = rooms.cluster.stop_risks(node).await.into_iter().map(RiskView::from).collect();
     Ok(Json(CanStop { safe: risks.is_empty(), risks }))
 }
@@ -54,7 +55,7 @@ pub async fn drain(
     InPath(node): InPath<u32>,
     InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
-    let node = known(&rooms, node)?;
+    let node = known(&rooms, node).await?;
     let taken = match dry_run {
         true => rooms.cluster.plan_drain(node, force).await?,
         false => rooms.cluster.operated_by(&caller)?.drain(node, force).await?,
@@ -66,14 +67,14 @@ pub async fn drain(
 #[utoipa::path(post, path = "/v1/nodes/{node}/decommission", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     request_body = Taking,
     responses((status = 200, description = "The decommission has started, or the dry run has passed", body = Leaving),
-        (status = "default", description = "No other node can take the node's replicas", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "No other node can take the node's replicas, or they do not fit on the disks", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
-    let node = known(&rooms, node)?;
+    let node = known(&rooms, node).await?;
     let taken = match dry_run {
         true => rooms.cluster.plan_leaving(node, force).await?,
         false => rooms.cluster.operated_by(&caller)?.decommission(node, force).await?,
@@ -92,7 +93,8 @@ pub async fn remove(
     InPath(node): InPath<u32>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.operated_by(&caller)?.remove_node(known(&rooms, node)?, trial.dry_run).await?;
+    let cluster = rooms.cluster.operated_by(&caller)?;
+    cluster.remove_node(known(&rooms, node).await?, trial.dry_run).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -125,12 +127,17 @@ pub async fn recommission(
 }
 
 async fn restore(rooms: &Rooms, caller: &Caller, node: u32) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.operated_by(caller)?.restore(known(rooms, node)?).await?;
+    let cluster = rooms.cluster.operated_by(caller)?;
+    cluster.restore(known(rooms, node).await?).await?;
     Ok(Json(Nothing {}))
 }
 
-fn known(rooms: &Rooms, node: u32) -> Result<NodeId, Problem> {
+/// The id of a registered node, which may have just joined.
+async fn known(rooms: &Rooms, node: u32) -> Result<NodeId, Problem> {
     let node = NodeId(node);
+    if !rooms.image().nodes.contains_key(&node) {
+        await_news(&rooms.cluster).await;
+    }
     match rooms.image().nodes.contains_key(&node) {
         true => Ok(node),
         false => Err(Problem::not_found(format!("there is no node {node}"))),

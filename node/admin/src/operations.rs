@@ -1,6 +1,7 @@
 //! Plans, starts, watches and steers operations. An operation continues after its client disconnects.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -13,6 +14,7 @@ use model::controller::operations::MoveState;
 use model::controller::{Image, Operation, OperationKind, OperationState};
 use model::{NodeId, PartitionIndex};
 use node_core::access::Caller;
+use node_core::cluster::await_news;
 use node_core::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -92,10 +94,13 @@ fn view(operation: &Operation) -> OperationView {
 /// The operation with its moves and their progress.
 async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> OperationView {
     let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
-        if operation.state.is_end() && !operation.done.contains(&place) {
-            return MoveView::cancelled(one);
-        }
-        let state = if operation.done.contains(&place) { MoveState::Done } else { image.move_state(one) };
+        let state = match operation.done.contains(&place) {
+            true if one.to.is_empty() => MoveState::Overtaken,
+            true => MoveState::Done,
+            false if operation.state == OperationState::Failed => return MoveView::skipped(one),
+            false if operation.state.is_end() => return MoveView::cancelled(one),
+            false => image.move_state(one),
+        };
         let percent = match state {
             MoveState::Copying => rooms.cluster.copied_percent(image, one).await,
             _ => None,
@@ -127,8 +132,8 @@ pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
     responses((status = 200, description = "The operation with its progress", body = OperationView),
         (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
-    let image = rooms.image();
-    let operation = image.operations.get(&id).ok_or_else(|| unknown(id))?;
+    let image = image_with(&rooms, id).await?;
+    let operation = &image.operations[&id];
     Ok(Json(whole(&rooms, &image, operation).await))
 }
 
@@ -140,9 +145,7 @@ pub async fn watch(
     State(rooms): State<Rooms>,
     InPath(id): InPath<u64>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
-    if !rooms.image().operations.contains_key(&id) {
-        return Err(unknown(id));
-    }
+    image_with(&rooms, id).await?;
     let events = futures::stream::unfold((rooms, None, false), move |(rooms, told, ended)| async move {
         if ended {
             return None;
@@ -174,9 +177,7 @@ pub async fn steer(
     InPath((id, verb)): InPath<(u64, Steering)>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    if !rooms.image().operations.contains_key(&id) {
-        return Err(unknown(id));
-    }
+    image_with(&rooms, id).await?;
     let to = match verb {
         Steering::Pause => OperationState::Paused,
         Steering::Resume => OperationState::Running,
@@ -193,6 +194,7 @@ pub async fn steer(
         body = PlanView),
         (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
 pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
+    await_news(&rooms.cluster).await;
     Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
 }
 
@@ -200,7 +202,7 @@ pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -
 #[utoipa::path(post, path = "/v1/rebalance", tag = "operations", request_body = Levelling,
     responses((status = 200, description = "The operation that was started; null if the cluster is balanced",
         body = Begun),
-        (status = "default", description = "Another operation is still running", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "Another rebalance is still running, or no move fits on the disks", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -214,7 +216,7 @@ pub async fn rebalance(
     params(("topic" = String, Path, description = "The topic's name"), ("partition" = i32, Path, description = "The partition's index, from 0")),
     request_body = Replicas,
     responses((status = 200, description = "The move has started", body = Begun),
-        (status = "default", description = "The replicas cannot be placed on these nodes", body = Problem, content_type = "application/problem+json")))]
+        (status = "default", description = "The replicas cannot be placed on these nodes, or do not fit on their disks", body = Problem, content_type = "application/problem+json")))]
 pub async fn move_partition(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
@@ -226,6 +228,14 @@ pub async fn move_partition(
     Ok(Json(Begun { operation: Some(operation) }))
 }
 
-fn unknown(id: u64) -> Problem {
-    Problem::not_found(format!("there is no operation {id}"))
+/// An image that has the operation, which may have just been started through another node.
+async fn image_with(rooms: &Rooms, id: u64) -> Result<Arc<Image>, Problem> {
+    if !rooms.image().operations.contains_key(&id) {
+        await_news(&rooms.cluster).await;
+    }
+    let image = rooms.image();
+    match image.operations.contains_key(&id) {
+        true => Ok(image),
+        false => Err(Problem::not_found(format!("there is no operation {id}"))),
+    }
 }

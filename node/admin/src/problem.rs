@@ -127,7 +127,7 @@ impl From<NotBegun> for Problem {
                 stays.iter().map(|stay| format!("{}-{}: {}", stay.topic, stay.index, stay.why)).collect()
             }
             NotBegun::InUse(_, against) => against,
-            NotBegun::Refused(_) | NotBegun::Stranded(_) => Vec::new(),
+            NotBegun::Refused(_) | NotBegun::Stranded(_) | NotBegun::NoSpace(_) => Vec::new(),
         };
         Self { causes, ..Self::conflict(detail) }
     }

@@ -157,11 +157,12 @@ pub struct MoveView {
     pub partition: i32,
     /// The nodes of the replicas before the move. The first is the preferred leader.
     pub from: Vec<u32>,
-    /// The nodes of the replicas after the move.
+    /// The nodes of the replicas after the move; empty once the move is overtaken.
     pub to: Vec<u32>,
     /// The number of bytes to copy; 0 if only the leader changes.
     pub bytes: u64,
-    /// `waiting`, `copying`, `done`, `cancelled`, or `overtaken` by another change.
+    /// `waiting`, `copying`, `done`, `cancelled`, `skipped` by a failed operation, or `overtaken` because the partition
+    /// was deleted or reassigned.
     pub state: String,
     /// The percentage of the log that the new replicas have copied.
     pub copied_percent: Option<u8>,
@@ -220,7 +221,8 @@ pub struct OperationView {
     pub kind: String,
     /// The node that is drained or decommissioned, if any.
     pub node: Option<u32>,
-    /// `running`, `paused`, `cancelled`, `finished` or `failed`.
+    /// `running`, `paused`, `cancelled`, `finished` or `failed`. A failed operation has skipped moves, and its note
+    /// says which and why.
     pub state: String,
     /// When the operation started, in ms since 1970.
     pub started_ms: i64,
@@ -316,9 +318,14 @@ impl MoveView {
         Self { topic, partition, from, to, bytes, state: state.to_owned(), copied_percent }
     }
 
-    /// A move that was not done when its operation ended.
+    /// A move that was not done when its operation was cancelled.
     pub fn cancelled(one: &Move) -> Self {
         Self { state: "cancelled".to_owned(), ..Self::planned(one) }
+    }
+
+    /// A move that its failed operation gave up.
+    pub fn skipped(one: &Move) -> Self {
+        Self { state: "skipped".to_owned(), ..Self::planned(one) }
     }
 
     pub fn planned(one: &Move) -> Self {

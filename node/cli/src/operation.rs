@@ -145,6 +145,7 @@ pub async fn watch(address: &str, id: u64, format: Format) -> anyhow::Result<Exi
     }
     match operation.state.as_str() {
         "finished" => Ok(ExitCode::SUCCESS),
+        "failed" => bail!("operation {id} has failed: {}", operation.note),
         other => bail!("operation {id} is {other}: {}", operation.note),
     }
 }

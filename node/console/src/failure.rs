@@ -132,9 +132,11 @@ impl From<NotBegun> for Failure {
         match error {
             NotBegun::Refused(error) => error.into(),
             NotBegun::Controller(error) => error.into(),
-            NotBegun::Quorum(_) | NotBegun::Stranded(_) | NotBegun::NoPlace(_) | NotBegun::InUse(..) => {
-                Self::refused(error)
-            }
+            NotBegun::Quorum(_)
+            | NotBegun::Stranded(_)
+            | NotBegun::NoPlace(_)
+            | NotBegun::NoSpace(_)
+            | NotBegun::InUse(..) => Self::refused(error),
         }
     }
 }

@@ -6,9 +6,11 @@ pub(crate) mod compression;
 mod context;
 mod current;
 mod disk_quotas;
+mod disk_space;
 mod error;
 pub(crate) mod forwarding;
 mod image_checks;
+mod majority;
 mod pace;
 mod pattern;
 mod policies;
@@ -16,9 +18,9 @@ mod shared_bytes;
 pub mod trace;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-use model::controller::{Image, Partition};
+use model::controller::Image;
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use tokio::sync::watch;
 
@@ -32,6 +34,7 @@ use crate::tasks::Tasks;
 pub use ask::{AskError, Gathered};
 pub use context::Context;
 pub use disk_quotas::{DiskQuotaReached, DiskQuotaUsage, DiskQuotas};
+pub(crate) use disk_space::alarm_bytes;
 pub use error::{Error, Leader};
 pub(crate) use pace::Pace;
 pub use pattern::{Pattern, PatternError};
@@ -69,6 +72,8 @@ pub struct Base {
     pub(crate) budget: Arc<AppendBudget>,
     /// Says when connections with bulk give way.
     pub(crate) fairness: Arc<raft::Fairness>,
+    /// The free space that copies to this node must leave.
+    pub(crate) reserve: Arc<raft::DiskReserve>,
     /// The controller's image.
     pub(crate) image: watch::Receiver<Arc<Image>>,
     /// Whether this node belongs to a cluster.
@@ -85,6 +90,8 @@ pub(crate) struct Conditions {
     disk_low: AtomicBool,
     /// The disk of another live node is nearly full.
     others_low: AtomicBool,
+    /// How much smaller the store was than its uncompressed logs, at the last measurement.
+    compression_saved_percent: AtomicU8,
     disk_quotas: DiskQuotas,
     stopping: AtomicBool,
     image_checks: image_checks::ImageChecks,
@@ -134,29 +141,14 @@ impl Base {
         Leader { node: found.node.filter(|_| !self.is_majority_down(group)), epoch: epoch_of(found.term) }
     }
 
-    /// Whether so many voters of `group` are down that it can have no leader.
+    /// Whether so many voters of `group` are down or lost that it can have no leader.
     pub fn is_majority_down(&self, group: GroupId) -> bool {
-        self.lacks_majority(group, |node| self.router.is_down(node))
+        majority::is_lacking(self, group, |node| self.router.is_down(node))
     }
 
     /// Whether `group` has been without a majority for 5 s, which is longer than an election or a pause.
     pub fn is_majority_gone(&self, group: GroupId) -> bool {
-        self.lacks_majority(group, |node| self.router.is_down(node) && self.router.is_gone(node))
-    }
-
-    fn lacks_majority(&self, group: GroupId, is_down: impl Fn(NodeId) -> bool) -> bool {
-        let image = self.image();
-        if image.nodes.keys().all(|node| self.is_alive(*node)) {
-            return false;
-        }
-
-        let voters = match self.router.raft(group) {
-            Some(raft) => raft.status_now().voters.iter().map(|voter| voter.node()).collect(),
-            // While replicas change, the image does not say which of them vote.
-            None => image.placed(group).filter(|placed| !placed.is_changing).map(Partition::nodes).unwrap_or_default(),
-        };
-        let down = voters.iter().filter(|voter| is_down(**voter)).count();
-        down > 0 && down * 2 >= voters.len()
+        majority::is_lacking(self, group, |node| self.router.is_down(node) && self.router.is_gone(node))
     }
 
     /// Says which running nodes are slow or have failed.
@@ -233,7 +225,7 @@ impl Base {
         self.metrics.storage.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
         let least = self.config.storage.disk_free_bytes_min;
         let full = free < least;
-        let low = free < least.saturating_add(least / 4);
+        let low = free < alarm_bytes(least);
         let advice =
             || self.disk_advice(self.node_id(), self.sizes_here(), self.reader.disk_usage().ok().map(Into::into));
         if !self.conditions.disk_low.swap(low, Ordering::Relaxed) && low && !full {
@@ -265,12 +257,17 @@ impl Base {
         self.router.locals().iter().map(|local| (local.group(), self.reader.group_bytes(local.group()))).collect()
     }
 
-    /// Updates the metrics of used disk space.
+    /// Updates the metrics of used disk space, and the estimate of what compression saves.
     pub async fn measure_disk_use(&self) {
+        let log_bytes: u64 = self.sizes_here().into_iter().map(|(_, bytes)| bytes).sum();
         let Ok(usage) = self.reader.measure_disk_use().await else { return };
+        let live_bytes = usage.used.saturating_sub(usage.reclaimable);
+        let saved_percent = log_bytes.saturating_sub(live_bytes) * 100 / log_bytes.max(1);
+        self.conditions.compression_saved_percent.store(saved_percent as u8, Ordering::Relaxed);
+
         let gauges = &self.metrics.storage;
         gauges.disk_used_bytes.set(usage.used.cast_signed());
-        gauges.disk_live_bytes.set(usage.used.saturating_sub(usage.reclaimable).cast_signed());
+        gauges.disk_live_bytes.set(live_bytes.cast_signed());
         gauges.disk_reclaimable_bytes.set(usage.reclaimable.cast_signed());
     }
 

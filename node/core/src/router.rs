@@ -273,11 +273,11 @@ impl Router {
         .unwrap_or_default()
     }
 
-    /// Updates the in-sync replicas of the partitions led here.
-    pub fn update_in_sync(&self, max: Duration) {
+    /// Updates the in-sync replicas of the partitions led here. `is_changing` says whose replicas are being changed.
+    pub fn update_in_sync(&self, max: Duration, is_changing: impl Fn(GroupId) -> bool) {
         for (group, led) in self.leads().iter() {
             let Some(local) = self.local(*group) else { continue };
-            local.update_in_sync(max);
+            local.update_in_sync(max, || is_changing(*group));
             if local.behind() != led.behind {
                 self.role_changed(*group);
             }

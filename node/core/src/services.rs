@@ -87,8 +87,10 @@ impl Services for NodeServices {
         if let Some(report) = outlook.as_ref().and_then(|outlook| outlook.progress.clone()) {
             self.router.verdicts().record(from, report);
         }
+        let disk = outlook.as_ref().and_then(|outlook| outlook.disk);
         self.router.hears_of(from, outlook.map(|outlook| outlook.hears));
-        let reported = PeerState { boot, hears_us: hears == Some(self.boot), disk_ok, stopping, image_version, slack };
+        let hears_us = hears == Some(self.boot);
+        let reported = PeerState { boot, hears_us, disk_ok, disk, stopping, image_version, slack };
         if self.router.heard(from, reported, leads) {
             tracing::info!(node = from.0, "a node has restarted");
         }

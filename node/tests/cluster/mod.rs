@@ -8,6 +8,7 @@ mod compression;
 mod console;
 mod consumers;
 mod digests;
+mod disk_space;
 mod forks;
 mod forming;
 mod hung_disks;

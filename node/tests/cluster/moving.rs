@@ -158,3 +158,22 @@ async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
     .await;
     tokio::time::timeout(WAIT_TIMEOUT, back.stop()).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_reports_a_partition_whose_rebuild_has_cost_it_the_majority() {
+    let mut world = World::new(4, 3);
+    let mut nodes = grown(&mut world, 1).await;
+    let partition = topic(&brokers(&nodes), "t", 1, 3).await[0];
+    ask(nodes[0].rooms(), partition, on(&[2, 3, 4])).await.unwrap();
+    finished(&brokers(&nodes), partition).await;
+    let group = placed(nodes[0].rooms(), partition).group;
+
+    // Node 1 has no replica, node 2 has the last voter, and node 3 has a new, empty replica.
+    nodes.pop().unwrap().kill().await;
+    ask(nodes[0].rooms(), partition, Wanted::Renewed(NodeId(3))).await.unwrap();
+    for rooms in brokers(&nodes) {
+        eventually("the majority is known to be gone", || rooms.is_majority_down(group)).await;
+        let health = rooms.monitor.health().await;
+        assert!(health.iter().any(|finding| finding.kind().name == "leaderless"), "{health:?}");
+    }
+}

@@ -1,19 +1,21 @@
-//! Long-running operations: planning, starting and steering them, resuming under a new controller, and replacing a node
-//! that dies meanwhile.
+//! Long-running operations: planning, starting and steering them, resuming under a new controller, and waiting for a
+//! target node or giving it up.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::cluster::v1::V1;
 use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
+use model::balance::Move;
 use model::controller::topology::{DEFAULT_VHOST, QueueSpec};
-use model::controller::{Duty, OperationKind, OperationState};
+use model::controller::{Command, CreateTopics, Duty, NewTopic, Operate, OperationKind, OperationState, Outcome};
 use model::{GroupId, NodeId, PartitionIndex};
 use node::Node;
-use node::access::Caller;
-use node::cluster::NotBegun;
-use node::cluster::{Cluster, ClusterAdmin};
+use node::access::{Caller, Permit};
+use node::base::PartitionRef;
+use node::cluster::{Cluster, ClusterAdmin, NotBegun, TransferError, random_topic_id};
 use node::rooms::Rooms;
 
-fn operating(cluster: &Cluster) -> ClusterAdmin {
+pub fn operating(cluster: &Cluster) -> ClusterAdmin {
     ClusterAdmin::node(cluster.clone())
 }
 
@@ -21,13 +23,13 @@ fn state(rooms: &Rooms, id: u64) -> OperationState {
     rooms.image().operations[&id].state
 }
 
-async fn finished(rooms: &Rooms, id: u64) {
+pub async fn finished(rooms: &Rooms, id: u64) {
     eventually("the operation has ended", || state(rooms, id).is_end()).await;
     let operation = rooms.image().operations[&id].clone();
     assert_eq!((operation.state, operation.finished), (OperationState::Finished, operation.total), "{operation:?}");
 }
 
-fn nodes_of(rooms: &Rooms, topic: &str, index: i32) -> Vec<u32> {
+pub fn nodes_of(rooms: &Rooms, topic: &str, index: i32) -> Vec<u32> {
     let image = rooms.image();
     let partition = image.topic(topic).unwrap().partition(PartitionIndex(index)).unwrap();
     assert!(!partition.is_changing);
@@ -51,6 +53,27 @@ async fn cluster(world: &World, count: u32) -> Vec<Node> {
         eventually("all live", || (1..=count).all(|id| rooms.is_alive(NodeId(id)))).await;
     }
     nodes
+}
+
+/// Starts node 4 beside the three founders, and waits until they have its disk report.
+pub async fn join_fourth(world: &World, founders: &[Node]) -> Node {
+    let fourth = world.start(4).await;
+    ready(fourth.rooms()).await;
+    for node in founders {
+        eventually("node 4 is heard", || node.rooms().disk_spaces().contains_key(&NodeId(4))).await;
+    }
+    fourth
+}
+
+/// Starts to move the last replica of `t-0` to node 4, without the checks of a plan. Returns the operation's id.
+pub async fn move_unchecked(rooms: &Rooms) -> u64 {
+    let from: Vec<NodeId> = nodes_of(rooms, "t", 0).into_iter().map(NodeId).collect();
+    let to = vec![from[0], from[1], NodeId(4)];
+    let moves = vec![Move { topic: "t".to_owned(), index: PartitionIndex(0), from, to, bytes: 0 }];
+    let start = Operate::Start { token: rooms.image().version, kind: OperationKind::Move, moves, total: 0 };
+    let reply = rooms.cluster.control(Permit::node(Command::Operate(start))).await.unwrap();
+    let Outcome::Operation(Ok(id)) = reply.outcome else { panic!("{reply:?}") };
+    id
 }
 
 /// Starts a drain. Retries while it is refused as unsafe, because a replica may lag briefly on a busy machine.
@@ -158,44 +181,67 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_node_that_dies_is_replaced_and_a_paused_move_waits() {
-    let world = World::new(5, 3);
-    let mut nodes = Vec::new();
-    for id in 1..=5 {
-        let mut config = world.config(id);
-        // Longer than it takes to begin a move to a node that has just died.
-        config.raft.node_dead_after = Duration::from_secs(6);
-        nodes.push(world.start_with(config).await.unwrap());
-    }
-    for node in &nodes {
-        ready(node.rooms()).await;
-    }
-    let brokers: Vec<&Rooms> = nodes[..3].iter().map(Node::rooms).collect();
+async fn a_move_waits_for_its_target_to_restart_and_a_paused_move_does_not_start() {
+    let world = World::new(4, 3);
+    let nodes = world.found().await;
+    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
     let partition = topic(&brokers, "t", 1, 3).await[0];
     append(&brokers, partition, "kept").await;
-    let rooms = nodes[0].rooms().clone();
-    eventually("all live", || (4..=5).all(|id| rooms.is_alive(NodeId(id)))).await;
-    let before: BTreeSet<u32> = nodes_of(&rooms, "t", 0).into_iter().collect();
-    let stay: Vec<u32> = before.iter().copied().take(2).collect();
-    let to = |node: u32| [stay[0], stay[1], node].map(NodeId).to_vec();
-    let refused = operating(&rooms.cluster).move_partition("t", PartitionIndex(0), to(stay[0])).await;
+    let rooms = brokers[0];
+    let before = nodes_of(rooms, "t", 0);
+    let refused = operating(&rooms.cluster).move_partition("t", PartitionIndex(0), vec![NodeId(1); 2]).await;
     assert!(matches!(refused, Err(NotBegun::Refused(_))), "{refused:?}");
-    let outsider = (1..=5).find(|node| !before.contains(node)).unwrap();
-    let other = (1..=5).rev().find(|node| !before.contains(node) && *node != outsider).unwrap();
-    let dying = nodes.remove(outsider as usize - 1);
-    dying.kill().await;
-    let id = operating(&rooms.cluster).move_partition("t", PartitionIndex(0), to(outsider)).await.unwrap();
+
+    join_fourth(&world, &nodes).await.kill().await;
+    eventually("its death is known", || brokers.iter().all(|rooms| !rooms.is_alive(NodeId(4)))).await;
+    let id = move_unchecked(rooms).await;
+    eventually("the move waits", || rooms.image().operations[&id].note == "waiting because node 4 is down").await;
+
     operating(&rooms.cluster).steer(id, OperationState::Paused).await.unwrap();
-    eventually("its death is known", || !rooms.is_alive(NodeId(outsider))).await;
+    let _fourth = join_fourth(&world, &nodes).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let paused = rooms.image().operations[&id].clone();
-    assert!(paused.moves[0].to.contains(&NodeId(outsider)), "a paused one is left alone: {paused:?}");
+    assert_eq!(nodes_of(rooms, "t", 0), before);
+
     operating(&rooms.cluster).steer(id, OperationState::Running).await.unwrap();
-    finished(&rooms, id).await;
-    let now: BTreeSet<u32> = nodes_of(&rooms, "t", 0).into_iter().collect();
-    assert_eq!(now, BTreeSet::from([stay[0], stay[1], other]), "{:?}", rooms.image().operations[&id]);
-    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    finished(rooms, id).await;
+    assert_eq!(nodes_of(rooms, "t", 0), [before[0], before[1], 4]);
     assert_eq!(read_all(&brokers, partition).await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operation_that_gives_up_a_move_fails_and_says_why() {
+    let world = World::new(4, 3);
+    let nodes = world.found().await;
+    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    topic(&brokers, "t", 1, 3).await;
+    let rooms = brokers[0];
+    let before = nodes_of(rooms, "t", 0);
+    let _fourth = join_fourth(&world, &nodes).await;
+    operating(&rooms.cluster).decommission(NodeId(4), false).await.unwrap();
+
+    let id = move_unchecked(rooms).await;
+    let v1 = V1::of(&nodes[1]).await;
+    let ended = v1.until(&format!("/v1/operations/{id}"), |operation| operation["state"] != "running").await;
+    assert!(ended["state"] == "failed" && ended["finished"] == 0 && ended["moves"][0]["state"] == "skipped", "{ended}");
+    let note = ended["note"].as_str().unwrap();
+    assert!(note.starts_with("skipped 1 move(s) because node 4 is decommissioned: t-0."), "{note}");
+    assert_eq!(nodes_of(rooms, "t", 0), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_waits_for_the_first_leader_of_a_new_partition() {
+    let world = World::new(3, 3);
+    let nodes = cluster(&world, 3).await;
+    let rooms = nodes[0].rooms();
+    let new = NewTopic { partitions: 1, replication: 3, ..NewTopic::named("t", random_topic_id()) };
+    let partition = PartitionRef { topic: new.id, index: PartitionIndex(0) };
+    let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
+    rooms.cluster.control(Permit::node(Command::CreateTopics(create))).await.unwrap();
+
+    let deadline = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
+    let led = operating(&rooms.cluster).transfer_waiting(partition, None, deadline).await;
+    let (Ok(leader) | Err(TransferError::NotNeeded(leader))) = led else { panic!("{led:?}") };
+    assert_eq!(leader.0, nodes_of(rooms, "t", 0)[0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,3 +86,22 @@ async fn an_invalid_reassignment_is_refused_with_kafkas_error_code() {
         [ErrorCode::UnknownTopicOrPartition.code()]
     );
 }
+
+#[tokio::test]
+async fn a_higher_replication_factor_is_refused_if_the_replicas_do_not_fit() {
+    let nodes = start_three().await;
+    nodes[0].topic("t", 1).await;
+    let mut client = nodes[0].client().await;
+    assert_eq!(codes(&mut client, &asked("t", &[(0, Some(&[1]))])).await, [0]);
+    until("one replica", || async { (replicas(&mut nodes[0].client().await).await == [1]).then_some(()) }).await;
+
+    nodes[2].disk.set_free(300 << 20);
+    let is_reported = || nodes[0].rooms().disk_spaces().values().any(|disk| disk.free_bytes < disk.reserve_bytes);
+    until("the report of node 3", || async { is_reported().then_some(()) }).await;
+
+    let answer = client.call(1, &asked("t", &[(0, Some(&[1, 2, 3]))])).await;
+    let refusal = &answer.responses[0].partitions[0];
+    assert_eq!(refusal.error_code, ErrorCode::InvalidReplicaAssignment.code());
+    assert!(refusal.error_message.as_ref().unwrap().as_str().contains("the disk of node 3 needs"), "{refusal:?}");
+    assert_eq!(codes(&mut client, &asked("t", &[(0, Some(&[1, 2]))])).await, [0]);
+}

@@ -11,6 +11,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use tokio::task::unconstrained;
 
 use super::RaftGroups;
+use crate::reserve::Admission;
 use crate::settings::ELECTION_MAX;
 use crate::state_machine::Raft;
 use crate::types::{Ballot, LogId, Snapshot, TypeConfig, snapshot_meta};
@@ -52,9 +53,10 @@ impl RaftGroups {
         }
         note_leader_commit(&open, &request.call);
         let raft = open.raft().clone();
+        let admission = self.inner.options.reserve.admit(&open, &request.call, frame.len() as u64);
         match request.call {
             Call::Append(head) => match head.into_raft(frame.joined()) {
-                Ok(request) => started(append(raft, request)),
+                Ok(request) => started(append(raft, request, admission)),
                 Err(error) => bad(error.to_string()),
             },
             Call::Vote(Candidacy { candidate: vote, last, .. }) if planted::is(Bug::VotesUnkept) => {
@@ -79,8 +81,10 @@ impl RaftGroups {
                     Err(error) => Answer::NotTransferred(error.to_string()),
                 }))
             }),
+            Call::Snapshot { .. } if admission.is_none() => refuse(Refusal::Stopped),
             Call::Snapshot { leader, last, members } => match snapshot_meta(last, &members) {
                 Ok(meta) => started(async move {
+                    let _until_installed = admission;
                     let snapshot = Snapshot { meta, snapshot: frame.joined() };
                     let installed = raft.install_full_snapshot(leader.into(), snapshot).await;
                     answer(installed.map(|response| Answer::Snapshot(Ballot::from(&response.vote))))
@@ -123,8 +127,18 @@ fn note_leader_commit(group: &Group, call: &Call) {
     }
 }
 
-async fn append(raft: Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<Frame, Error> {
+/// Without an admission, the entries are dropped. The replica still reports a conflict, so that the leader finds the
+/// end of its log, and sends a snapshot if that end is purged.
+async fn append(
+    raft: Raft,
+    mut request: AppendEntriesRequest<TypeConfig>,
+    admission: Option<Admission>,
+) -> Result<Frame, Error> {
+    if admission.is_none() {
+        request.entries.clear();
+    }
     answer(raft.append_entries(request).await.map(|result| match result {
+        Ok(_) if admission.is_none() => Answer::Refused(Refusal::Stopped),
         Ok(_) => Answer::Appended,
         Err(AppendError::Conflict { .. }) => Answer::Conflict,
         Err(AppendError::HigherVote(vote)) => Answer::HigherVote(Ballot::from(&vote)),

@@ -2,6 +2,7 @@
 //! limit.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{NodeId, ReplicaId};
@@ -257,5 +258,66 @@ async fn catching_up_is_held_down_and_voters_are_not() {
     let took = start.elapsed().as_secs_f64();
     assert!((4.0..7.0).contains(&took), "{took} s for 5 to 6 MB at 1 MB/s");
     assert!(slowest < Duration::from_millis(100), "a write took {slowest:?} meanwhile");
+    cluster.converge().await;
+}
+
+const RESERVE_BYTES: u64 = 10_000_000;
+
+/// Three voters with a log of 6 MB, and a fourth node.
+async fn with_reserve() -> Cluster {
+    let reserve = Arc::new(raft::DiskReserve::new(RESERVE_BYTES));
+    let options = raft::Options { reserve, ..raft::Options::default() };
+    let cluster = Cluster::with_options(4, 3, Kind::Partition, options).await;
+    write_megabytes(&cluster.group(cluster.leader().await), 6).await;
+    cluster
+}
+
+async fn write_megabytes(leader: &Group, megabytes: usize) {
+    for _ in 0..megabytes * 10 {
+        write(leader, &"x".repeat(100_000)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_waits_before_the_reserve_and_is_promoted_only_when_it_has_space() {
+    let mut cluster = with_reserve().await;
+    let learner = ReplicaId::new(NodeId(4), 2);
+    let goal = goal([replica(1), replica(2), replica(3), learner]);
+    // The learner gets so far that it lacks less than a caught-up replica may.
+    cluster.disks[&4].set_free(RESERVE_BYTES + 5_500_000);
+    open(&cluster, learner).await;
+    assert_eq!(step(&cluster, &goal).await, Some(Step::AddLearner(learner)));
+
+    let leader = cluster.group(cluster.leader().await);
+    for _ in 0..100 {
+        assert_eq!(leader.plan(&goal, |_| true), Ok(Step::Wait("a new replica is catching up")));
+        sleep(TICK).await;
+    }
+    assert!(cluster.options.reserve.is_waiting());
+    write(&leader, "the voters continue").await.unwrap();
+
+    cluster.disks[&4].free();
+    drive(&mut cluster, &goal, in_peace).await;
+    cluster.converge().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_with_a_backlog_uses_the_reserve_but_does_not_fill_its_disk() {
+    let mut cluster = with_reserve().await;
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
+    cluster.converge().await;
+    cluster.stop(follower).await;
+    write_megabytes(&cluster.group(leader), 10).await;
+
+    cluster.disks[&follower].set_free(RESERVE_BYTES / 2);
+    let restarted = cluster.restart(follower).await;
+    let before = restarted.metrics().last;
+    sleep(Duration::from_secs(10)).await;
+    assert!(cluster.options.reserve.is_waiting());
+    assert_eq!(restarted.status_now().stopped, None);
+    assert!(restarted.metrics().last > before);
+
+    cluster.disks[&follower].free();
     cluster.converge().await;
 }

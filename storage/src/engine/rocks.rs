@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
@@ -68,6 +69,9 @@ pub struct RocksEngine {
     /// `None` only while dropping, so that the threads end.
     jobs: Option<Sender<Job>>,
     reclaimer: Reclaimer,
+    file_system: Option<u64>,
+    /// The size of the memtables at the last commit or measurement. Asking RocksDB would take its lock.
+    unflushed: AtomicU64,
 }
 
 impl RocksEngine {
@@ -117,6 +121,8 @@ impl RocksEngine {
             reclaimer,
             threads,
             watchdog,
+            file_system: device::file_system(path),
+            unflushed: AtomicU64::new(0),
         }))
     }
 
@@ -148,10 +154,16 @@ impl RocksEngine {
     /// Pauses the committer while flushes lag, so that they get the device.
     #[allow(clippy::disallowed_methods, reason = "a thread of its own, in real time")]
     fn yield_to_flushes(&self, took: Duration) {
-        let pause = self.memtables.pause(unflushed_bytes(&self.db), took);
+        let pause = self.memtables.pause(self.measure_unflushed(), took);
         if !pause.is_zero() {
             thread::sleep(pause);
         }
+    }
+
+    fn measure_unflushed(&self) -> u64 {
+        let bytes = unflushed_bytes(&self.db);
+        self.unflushed.store(bytes, Ordering::Relaxed);
+        bytes
     }
 
     /// The error of a write that the watchdog aborted.
@@ -369,6 +381,9 @@ impl Engine for RocksEngine {
     }
 
     fn disk_usage(&self) -> Result<DiskUsage, Error> {
+        // A flush may have ended since the last commit.
+        self.measure_unflushed();
+
         // A large store has too many data files to ask for the size of each.
         let mut used = property_sum(&self.db, "rocksdb.live-sst-files-size");
         used += property(&self.db, LOG, "rocksdb.live-blob-file-size");
@@ -384,6 +399,14 @@ impl Engine for RocksEngine {
 
     fn disk_free(&self) -> Result<u64, Error> {
         Ok(device::capacity(&self.path)?.free)
+    }
+
+    fn unflushed_bytes(&self) -> u64 {
+        self.unflushed.load(Ordering::Relaxed)
+    }
+
+    fn file_system(&self) -> Option<u64> {
+        self.file_system
     }
 }
 

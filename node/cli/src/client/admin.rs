@@ -10,6 +10,7 @@ use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use wire::kafka::messages::delete_topics::DeleteTopicState;
 use wire::kafka::messages::describe_configs::DescribeConfigsResource;
+use wire::kafka::messages::describe_log_dirs::DescribeLogDirsResult;
 use wire::kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use wire::kafka::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse,
@@ -146,12 +147,12 @@ impl Client {
         })
     }
 
-    /// Whether a broker has a log folder that is not cordoned (KIP-1066).
-    pub async fn takes_replicas(&self, broker: i32) -> Result<bool, Error> {
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
+    /// The log directories of a broker, with their free space and the sizes of their replicas.
+    pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>, Error> {
+        let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
         let response = self.broker(broker).await?.call(&request).await?;
         Error::check(response.error_code)?;
-        Ok(response.results.iter().any(|folder| !folder.is_cordoned))
+        Ok(response.results)
     }
 
     /// How many partitions of a topic have replicas on the move.

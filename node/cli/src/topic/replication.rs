@@ -1,11 +1,12 @@
 //! `flotilla topic alter --replication N` and `raise-replicas`: plan from the cluster's metadata, and ask as Kafka's
 //! reassignment tool does. The partitions' leaders carry the change out, whether or not the command waits.
+//! The plan prefers nodes with free disk space, and the cluster rejects it if the new replicas do not fit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use model::balance::{Carrier, Fleet, Move, Piece, plan_replication};
+use model::balance::{Carrier, DiskSpace, Disks, Fleet, Move, Piece, plan_replication};
 use model::{NodeId, PartitionIndex};
 use node_core::cluster::{RAISE_REPLICAS, two_replicas_warning};
 use wire::kafka::messages::MetadataResponse;
@@ -14,6 +15,8 @@ use crate::client::Client;
 use crate::output::counted;
 
 const POLL: Duration = Duration::from_millis(200);
+/// The default reserve of a node. Kafka's protocol does not report the real one, which the cluster's own check uses.
+const ASSUMED_RESERVE_BYTES: u64 = 320 << 20;
 
 /// Changes the replication factor of `topic` to `replicas`.
 pub async fn change(client: &Client, topic: &str, replicas: u16, wait: bool) -> anyhow::Result<()> {
@@ -49,7 +52,8 @@ pub async fn raise_all(client: &Client, wait: bool) -> anyhow::Result<Vec<String
         moves.retain(|one| one.from.len() == 2);
         client.reassign(topic, &moves).await?;
 
-        // The plan of the next topic counts these replicas into the loads of their nodes.
+        // The plan of the next topic counts these replicas into the loads and disks of their nodes.
+        fleet.count_copies(&moves);
         for piece in fleet.pieces.iter_mut().filter(|piece| piece.topic == *topic) {
             if let Some(one) = moves.iter().find(|one| one.index == piece.index) {
                 piece.replicas.clone_from(&one.to);
@@ -95,14 +99,32 @@ async fn arrival(client: &Client, topic: &str) -> anyhow::Result<()> {
 
 async fn current_fleet(client: &Client) -> anyhow::Result<Fleet> {
     let mut fleet = fleet(&client.metadata(None, false).await?);
+    let mut disks = BTreeMap::new();
+    let mut sizes: BTreeMap<(String, i32), u64> = BTreeMap::new();
     for (id, node) in &mut fleet.nodes {
         // Where a node does not answer, the controller decides.
-        node.takes = client.takes_replicas(id.0.cast_signed()).await.unwrap_or(true);
+        let Ok(directories) = client.log_dirs(id.0.cast_signed()).await else { continue };
+        // The directory of a decommissioned node is cordoned (KIP-1066).
+        node.takes = directories.iter().any(|directory| !directory.is_cordoned);
+        if let Some(free_bytes) = directories.first().and_then(|first| u64::try_from(first.usable_bytes).ok()) {
+            disks.insert(*id, DiskSpace { free_bytes, reserve_bytes: ASSUMED_RESERVE_BYTES, ..DiskSpace::default() });
+        }
+        for topic in directories.iter().flat_map(|directory| &directory.topics) {
+            for partition in &topic.partitions {
+                let size = sizes.entry((topic.name.to_string(), partition.partition_index)).or_default();
+                *size = (*size).max(u64::try_from(partition.partition_size).unwrap_or(0));
+            }
+        }
     }
+
+    for piece in &mut fleet.pieces {
+        piece.bytes = sizes.get(&(piece.topic.clone(), piece.index.0)).copied().unwrap_or(0);
+    }
+    fleet.disks = Disks::new(disks);
     Ok(fleet)
 }
 
-/// Metadata names the nodes that may be alive, and no sizes: every replica weighs the same.
+/// Metadata names the nodes that may be alive, but no sizes.
 fn fleet(metadata: &MetadataResponse) -> Fleet {
     let node = |id: &i32| NodeId(id.unsigned_abs());
     let nodes = metadata.brokers.iter().map(|broker| {
@@ -119,5 +141,5 @@ fn fleet(metadata: &MetadataResponse) -> Fleet {
             is_changing: false,
         })
     });
-    Fleet { nodes: nodes.collect(), pieces: pieces.collect() }
+    Fleet { nodes: nodes.collect(), pieces: pieces.collect(), disks: Disks::default() }
 }

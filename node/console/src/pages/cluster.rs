@@ -139,6 +139,9 @@ fn operation(operation: &Operation) -> Markup {
         @if is_open && !operation.moves.is_empty() {
             details { summary { "Next moves" } (moves(&mut operation.left().map(|(_, one)| one))) }
         }
+        @if operation.state == OperationState::Failed && operation.left().next().is_some() {
+            details { summary { "Skipped moves" } (moves(&mut operation.left().map(|(_, one)| one))) }
+        }
     };
     card(&format!("{id}. {kind}"), body)
 }

@@ -56,6 +56,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("consumer_behind", Severity::Note) => "consumers are behind and have no members",
         ("consumer_behind", _) => "consumers are behind",
         ("consumer_paused", _) => "consumers are paused and behind",
+        ("copy_waiting", _) => "nodes have replicas that wait for disk space",
         ("dead_letters", _) => "queues contain dead letters",
         ("dead_messages", _) => "consumers have dead messages",
         ("lost_messages", _) => "consumers have lost messages",

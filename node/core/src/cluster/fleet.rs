@@ -1,8 +1,9 @@
-//! The input of the rebalance planner: placements, live nodes, in-sync replicas and replica sizes. Only reads.
-//! If a node does not answer, the sizes that the other replicas report are used.
+//! The input of the rebalance planner: placements, live nodes, in-sync replicas, replica sizes and disk space.
+//! Only reads. If a node does not answer, the sizes that the other replicas report are used.
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::balance::{self, Carrier, Fleet, Move, Piece, Plan, Risk};
+use model::balance::{self, Carrier, Disks, Fleet, Move, Piece, Plan, Risk};
+use model::controller::operations::MoveState;
 use model::controller::topology::TopologyChange;
 use model::controller::{Command, Duty, Image, Placing};
 use model::planted::{self, Bug};
@@ -59,6 +60,28 @@ fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
     }
 }
 
+/// The copies of all running reassignments and rebuilds, and those that open operations have yet to start.
+fn unfinished_copies(image: &Image) -> Vec<Move> {
+    let mut moves = Vec::new();
+    for topic in image.topics.values() {
+        for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+            if partition.is_changing {
+                let kept = partition.wanted().filter(|replica| !partition.adding.contains(replica));
+                let from = kept.map(|replica| replica.node()).collect();
+                let to = partition.wanted().map(|replica| replica.node()).collect();
+                moves.push(Move { topic: topic.name.clone(), index, from, to, bytes: 0 });
+            }
+        }
+    }
+
+    for (_, one) in image.open_operations().flat_map(|operation| operation.left()) {
+        if image.move_state(one) == MoveState::Waiting {
+            moves.push(one.clone());
+        }
+    }
+    moves
+}
+
 impl Cluster {
     /// The current state of the cluster, for the planner. A node that has failed counts as down.
     pub async fn fleet(&self) -> Fleet {
@@ -90,7 +113,9 @@ impl Cluster {
                 }
             })
         });
-        Fleet { nodes, pieces: pieces.collect() }
+        let mut fleet = Fleet { nodes, pieces: pieces.collect(), disks: Disks::new(self.disk_spaces()) };
+        fleet.count_copies(&unfinished_copies(&image));
+        fleet
     }
 
     /// Bytes of one replica of each group: of the largest, since the others catch up to it.

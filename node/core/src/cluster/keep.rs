@@ -60,7 +60,8 @@ impl Cluster {
     /// Hands leaderships over to these nodes, as far as that succeeds.
     pub(super) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
         let transfers = wanted.into_iter().map(async |(group, to)| {
-            let moved = timeout(TRANSFER_TIMEOUT, ClusterAdmin::node(self.clone()).transfer_group(group, to)).await;
+            let admin = ClusterAdmin::node(self.clone());
+            let moved = timeout(TRANSFER_TIMEOUT, admin.transfer_group_waiting(group, to, Instant::now())).await;
             if let Err(unmoved) = moved.unwrap_or(Err(TransferError::NoneElected)) {
                 tracing::debug!(group = group.0, %unmoved, "cannot transfer leadership yet");
             }

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Cluster;
 use super::ClusterAdmin;
+use super::news::{NEWS_TIMEOUT, wait_until};
 use crate::base::{AskError, PartitionRef};
 use crate::router::Leadership;
 use crate::rpc::questions::Quorum;
@@ -43,6 +44,20 @@ impl ClusterAdmin {
     /// # Errors
     /// See [`TransferError`].
     pub async fn transfer(&self, partition: PartitionRef, to: Option<NodeId>) -> Result<NodeId, TransferError> {
+        self.transfer_waiting(partition, to, Instant::now() + NEWS_TIMEOUT).await
+    }
+
+    /// Like [`Self::transfer`], but waits only until `deadline` for the transfer to become possible. The partitions of
+    /// one request share that time.
+    ///
+    /// # Errors
+    /// See [`TransferError`].
+    pub async fn transfer_waiting(
+        &self,
+        partition: PartitionRef,
+        to: Option<NodeId>,
+        deadline: Instant,
+    ) -> Result<NodeId, TransferError> {
         let (group, to) = {
             let image = self.image.borrow();
             let topic = image.topic_by_id(partition.topic).ok_or(TransferError::UnknownPartition)?;
@@ -54,7 +69,7 @@ impl ClusterAdmin {
             }
             (placed.group, to)
         };
-        self.transfer_group(group, to).await?;
+        self.transfer_group_waiting(group, to, deadline).await?;
         Ok(to)
     }
 
@@ -63,20 +78,22 @@ impl ClusterAdmin {
     /// # Errors
     /// Why the leadership stays.
     pub async fn transfer_group(&self, group: GroupId, to: NodeId) -> Result<(), TransferError> {
+        self.transfer_group_waiting(group, to, Instant::now() + NEWS_TIMEOUT).await
+    }
+
+    /// Like [`Self::transfer_group`]. Waits until `deadline` for news that would allow the transfer: the leader of a
+    /// new partition, the heartbeat of a restarted node, or a replica that is in sync again.
+    pub(super) async fn transfer_group_waiting(
+        &self,
+        group: GroupId,
+        to: NodeId,
+        deadline: Instant,
+    ) -> Result<(), TransferError> {
+        let is_decided = || matches!(self.leader_to_replace(group, to), Ok(_) | Err(TransferError::NotNeeded(_)));
+        wait_until(deadline, is_decided).await;
+
         let before = self.router.leader(group);
-        let leader = before.node.ok_or(TransferError::Leaderless)?;
-        if leader == to {
-            return Err(TransferError::NotNeeded(to));
-        }
-        if !self.is_alive(to) {
-            return Err(TransferError::Ineligible { node: to, why: "the node is down" });
-        }
-        if self.verdicts().of(to).has_failed() {
-            return Err(TransferError::Ineligible { node: to, why: "the node has failed" });
-        }
-        if self.behind(group).contains(&to) {
-            return Err(TransferError::Ineligible { node: to, why: "its replica is not in sync" });
-        }
+        let leader = self.leader_to_replace(group, to)?;
         let deadline = Instant::now() + HandOver::WITHIN;
         self.ask(leader, HandOver { group, to }).await?;
 
@@ -91,6 +108,24 @@ impl ClusterAdmin {
                 _ => sleep(CHECK_INTERVAL).await,
             }
         }
+    }
+
+    /// The group's leader, if the replica on `to` can take over from it now.
+    fn leader_to_replace(&self, group: GroupId, to: NodeId) -> Result<NodeId, TransferError> {
+        let leader = self.router.leader(group).node.ok_or(TransferError::Leaderless)?;
+        if leader == to {
+            return Err(TransferError::NotNeeded(to));
+        }
+        if !self.is_alive(to) {
+            return Err(TransferError::Ineligible { node: to, why: "the node is down" });
+        }
+        if self.verdicts().of(to).has_failed() {
+            return Err(TransferError::Ineligible { node: to, why: "the node has failed" });
+        }
+        if self.behind(group).contains(&to) {
+            return Err(TransferError::Ineligible { node: to, why: "its replica is not in sync" });
+        }
+        Ok(leader)
     }
 }
 

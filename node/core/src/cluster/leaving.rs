@@ -10,6 +10,8 @@ use model::{GroupId, NodeId, limits};
 
 use super::ClusterAdmin;
 use super::fleet::is_exclusive;
+use super::news::await_news;
+use super::operations::require_space;
 use super::{Cluster, NotBegun, outcome};
 use crate::access::Permit;
 use crate::base::Error;
@@ -32,6 +34,7 @@ impl ClusterAdmin {
     /// As `plan_drain`, or the controller fails.
     pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
+            await_news(self).await;
             let planned = self.plan_drain(node, force).await?;
             let token = rand::random();
             let total = self.leaderships_to_pass(node);
@@ -49,6 +52,7 @@ impl ClusterAdmin {
     /// See [`NotBegun`].
     pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
+            await_news(self).await;
             let DrainPlan { mut moves, costs, .. } = self.plan_leaving(node, force).await?;
             moves.truncate(limits::OPERATION_MOVES_MAX);
             let operation = self.begin(OperationKind::Decommission(node), moves, 0).await?;
@@ -62,6 +66,7 @@ impl ClusterAdmin {
     /// The node is still in use, or the controller cannot be reached.
     pub fn remove_node(&self, node: NodeId, dry_run: bool) -> BoxFuture<'_, Result<(), NotBegun>> {
         Box::pin(async move {
+            await_news(self).await;
             let quorum =
                 self.quorum(GroupId::CONTROLLER).await.map_err(|error| Error::Unavailable(error.to_string()))?;
             let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
@@ -146,7 +151,7 @@ impl Cluster {
     /// The moves that decommission a node. Shards give up replicas down to `offsets.topic.replication.factor`.
     ///
     /// # Errors
-    /// Some replicas have no other node to go to.
+    /// Some replicas have no other node to go to, or do not fit on the disks.
     pub fn plan_leaving(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
         Box::pin(async move {
             let fleet = self.fleet().await;
@@ -165,6 +170,7 @@ impl Cluster {
             if !stays.is_empty() {
                 return Err(NotBegun::NoPlace(stays));
             }
+            require_space(departure.shortages)?;
 
             let cost = |(one, loss): &(Move, Loss)| match loss {
                 Loss::Rack => format!("{}-{} spans one fewer rack", one.topic, one.index),

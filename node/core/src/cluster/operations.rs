@@ -1,21 +1,22 @@
 //! Operations: long work that the controller's leader carries out step by step. Progress is in the image, so a new
 //! leader resumes it. Also the methods that plan, start, pause and cancel operations.
-//! Bounded: `MOVES_AT_ONCE` partitions change at a time. Never decides where replicas may be: `model` does.
-use std::collections::BTreeSet;
+//! `model` decides where replicas may be, and its `Scheduler` decides which moves start, wait or are skipped.
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::balance::{self, Move, Risk, Stay, Why};
+use model::balance::{DiskSpace, Fleet, Move, Risk, Shortage, Stay, Why};
 use model::controller::internal::has_shard_replication;
-use model::controller::operations::MoveState;
+use model::controller::operations::{MoveState, Round, Scheduler, Standing, TargetState};
 use model::controller::{
     self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
     ReplicaChange, Terms, Wanted,
 };
 use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ClusterAdmin;
+use super::news::{NEWS_TIMEOUT, await_news, wait_until};
 use super::{Cluster, outcome};
 use crate::access::Permit;
 use crate::base::Error;
@@ -24,8 +25,13 @@ use crate::base::Error;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a partition's leader may take to report its progress.
 const ANSWER: Duration = Duration::from_millis(500);
-/// Partitions that change at a time, of all operations.
-const MOVES_AT_ONCE: usize = 8;
+/// How long a target node may be silent before its moves are given up.
+const TARGET_TIMEOUT: Duration = Duration::from_secs(60 * limits::TARGET_TIMEOUT_MINUTES);
+/// The delay before shards that fit on no disk are planned again. Each plan asks all nodes for their sizes.
+const WIDEN_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// What to do about a plan that does not fit.
+const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten their retention, and then try again. \
+                          The reserve is 1.25 times storage.disk_free_bytes_min.";
 
 /// Why an operation was not begun.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -42,6 +48,9 @@ pub enum NotBegun {
     /// Replicas have no other place.
     #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), past_stays(.0))]
     NoPlace(Vec<Stay>),
+    /// The copies do not fit on these disks.
+    #[error("the plan does not fit: {}. {}", list_shortages(.0), FREE_SPACE)]
+    NoSpace(Vec<Shortage>),
     /// The node is still in use, in these ways.
     #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
     InUse(NodeId, Vec<String>),
@@ -83,18 +92,58 @@ fn past_stays(stays: &[Stay]) -> String {
         }
         Why::NoPlace(_) => "Add a node to the rack. `--force` moves the replicas to fewer racks.",
         Why::NoMajority | Why::Down(_) => "Start the missing nodes, or delete the topic with `flotilla topic rm NAME`.",
-        Why::Changing => "Wait for the moves that `flotilla operation ls` shows.",
+        Why::Changing => "Wait for the moves that `flotilla operation ls` shows, or cancel them.",
+        Why::NoSpace(_) => FREE_SPACE,
     };
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
 }
 
+fn list_shortages(shortages: &[Shortage]) -> String {
+    Vec::from_iter(shortages.iter().map(Shortage::to_string)).join("; ")
+}
+
+/// Rejects a plan that has any of these `shortages`.
+pub(super) fn require_space(shortages: Vec<Shortage>) -> Result<(), NotBegun> {
+    if shortages.is_empty() { Ok(()) } else { Err(NotBegun::NoSpace(shortages)) }
+}
+
+/// Checks that the reassignments which raise a replication factor fit on the disks. Other reassignments are not
+/// checked, and their copies wait for space if necessary.
+///
+/// # Errors
+/// [`NotBegun::NoSpace`].
+pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) -> Result<(), NotBegun> {
+    let image = cluster.image();
+    let mut moves = Vec::new();
+    for change in changes {
+        if let Wanted::On(to) = &change.to
+            && let Some(partition) = image.any_topic(&change.topic).and_then(|topic| topic.partition(change.index))
+            && to.len() > partition.wanted().count()
+        {
+            let from = partition.nodes();
+            moves.push(Move { topic: change.topic.clone(), index: change.index, from, to: to.clone(), bytes: 0 });
+        }
+    }
+    if moves.is_empty() {
+        return Ok(());
+    }
+    require_space(cluster.fleet().await.shortages(&moves))
+}
+
 impl ClusterAdmin {
-    /// Starts a rebalance and returns its id, or `None` if the cluster is balanced.
+    /// Starts a rebalance and returns its id, or `None` if the cluster is balanced. A rebalance moves as much as fits
+    /// on the disks, and is rejected if nothing fits.
     ///
     /// # Errors
     /// See [`NotBegun`].
     pub async fn rebalance(&self, leaders_only: bool) -> Result<Option<u64>, NotBegun> {
-        let mut moves = self.plan_rebalance(leaders_only).await.moves;
+        await_news(self).await;
+        let plan = self.plan_rebalance(leaders_only).await;
+        if plan.moves.iter().all(|one| one.targets().next().is_none()) {
+            require_space(plan.shortages())?;
+        }
+
+        let mut moves = plan.moves;
         moves.truncate(limits::OPERATION_MOVES_MAX);
         match moves.is_empty() {
             true => Ok(None),
@@ -107,6 +156,11 @@ impl ClusterAdmin {
     /// # Errors
     /// See [`NotBegun`].
     pub async fn move_partition(&self, topic: &str, index: PartitionIndex, to: Vec<NodeId>) -> Result<u64, NotBegun> {
+        await_news(self).await;
+        // A target may have just restarted.
+        let deadline = Instant::now() + NEWS_TIMEOUT;
+        wait_until(deadline, || to.iter().all(|node| self.is_alive(*node))).await;
+
         let fleet = self.fleet().await;
         let piece = fleet.pieces.iter().find(|piece| piece.topic == topic && piece.index == index);
         let piece = piece.ok_or(Error::UnknownPartition)?;
@@ -114,8 +168,9 @@ impl ClusterAdmin {
         let from = piece.replicas.clone();
         let bytes = piece.bytes * copies;
         self.check_targets(&to)?;
-        let one = Move { topic: topic.to_owned(), index, from, to, bytes };
-        self.begin(OperationKind::Move, vec![one], 0).await
+        let moves = vec![Move { topic: topic.to_owned(), index, from, to, bytes }];
+        require_space(fleet.shortages(&moves))?;
+        self.begin(OperationKind::Move, moves, 0).await
     }
 
     /// Returns a drained or decommissioned node to service, and gives its leaderships back.
@@ -133,16 +188,25 @@ impl ClusterAdmin {
     /// # Errors
     /// The operation does not exist or has ended, or the controller cannot be reached.
     pub async fn steer(&self, id: u64, to: OperationState) -> Result<(), NotBegun> {
-        let before = self.image().operations.get(&id).cloned();
-        let note = if to.is_end() { "on demand" } else { "" };
-        self.operate(Operate::Steer { id, to, note: note.to_owned() }).await?;
-        let (Some(operation), OperationState::Cancelled) = (before, to) else { return Ok(()) };
-        let image = self.image();
-        let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
-        let back = copying.map(|(_, one)| change(&image, one, Wanted::Before)).collect();
-        drop(self.alter(back).await?);
-        Ok(())
+        if to == OperationState::Cancelled {
+            await_news(self).await;
+            return abort(self, id, to, "on demand".to_owned()).await;
+        }
+        self.operate(Operate::Steer { id, to, note: String::new() }).await.map(drop)
     }
+}
+
+/// Ends an operation as cancelled or failed, and reverts the moves that are still copying.
+async fn abort(cluster: &Cluster, id: u64, to: OperationState, note: String) -> Result<(), NotBegun> {
+    // An ended operation keeps only its first moves.
+    let before = cluster.image().operations.get(&id).cloned();
+    cluster.operate(Operate::Steer { id, to, note }).await?;
+
+    let Some(operation) = before else { return Ok(()) };
+    let image = cluster.image();
+    let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
+    let back = copying.map(|(_, one)| change(&image, one, Wanted::Before)).collect();
+    cluster.alter(back).await.map(drop)
 }
 
 impl Cluster {
@@ -180,6 +244,7 @@ impl Cluster {
 
     /// Carries operations out while this node leads the controller, for ever.
     pub async fn run_operations(self) {
+        let mut widen_at = Instant::now();
         loop {
             sleep(CHECK_INTERVAL).await;
             if self.controller() != Some(self.node_id()) {
@@ -187,17 +252,19 @@ impl Cluster {
             }
             let image = self.image();
             if image.open_operations().next().is_none() {
-                self.widen_shards(&image).await;
+                if Instant::now() >= widen_at && !self.widen_shards(&image).await {
+                    widen_at = Instant::now() + WIDEN_RETRY_DELAY;
+                }
+                continue;
             }
-            let running = || image.open_operations().filter(|operation| operation.state == OperationState::Running);
-            let copying = |operation: &Operation| {
-                operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying).count()
-            };
-            let mut free = MOVES_AT_ONCE.saturating_sub(running().map(|operation| copying(operation)).sum::<usize>());
-            for operation in running() {
+
+            let disks = self.disk_spaces();
+            let mut scheduler = Scheduler::new(&image, |node| self.target_state(node, &disks));
+            for operation in image.open_operations() {
                 let advanced = match operation.kind {
+                    _ if operation.state != OperationState::Running => continue,
                     OperationKind::Drain(node) => self.advance_drain(operation, node).await,
-                    _ => self.advance(&image, operation, &mut free).await,
+                    _ => self.advance(&image, operation, &mut scheduler).await,
                 };
                 // An operator or the controller's previous leader may have ended the operation meanwhile.
                 if let Err(error) = advanced
@@ -209,65 +276,64 @@ impl Cluster {
         }
     }
 
-    /// Coordinator shards get more replicas once there are more nodes.
-    async fn widen_shards(&self, image: &Image) {
-        let moves = image.thin_shards(&self.terms(image));
-        if !moves.is_empty()
-            && let Err(error) = self.begin(OperationKind::Rebalance, moves, 0).await
-        {
+    /// Gives the coordinator shards more replicas once there are more nodes. Returns false if they fit on no disk.
+    async fn widen_shards(&self, image: &Image) -> bool {
+        let terms = self.terms(image);
+        if image.thin_shards(&terms).is_empty() {
+            return true;
+        }
+
+        let fleet = self.fleet().await;
+        let moves = widening_that_fits(image, terms, &fleet);
+        if moves.is_empty() {
+            return false;
+        }
+        if let Err(error) = self.begin(OperationKind::Rebalance, moves, 0).await {
             tracing::info!(%error, "cannot add replicas to the coordinator shards yet");
         }
+        true
     }
 
-    async fn advance(&self, image: &Image, operation: &Operation, free: &mut usize) -> Result<(), NotBegun> {
-        let mut progress = Progress::default();
-        let mut begun = Vec::new();
-        for (place, one) in operation.left() {
-            match image.move_state(one) {
-                MoveState::Done => drop(progress.done.insert(place)),
-                MoveState::Overtaken if planted::is(Bug::OvertakenAwaited) => {}
-                MoveState::Overtaken => {
-                    progress.note = format!("skipped {}-{}: another change superseded the move", one.topic, one.index);
-                    progress.done.insert(place);
-                }
-                MoveState::Waiting | MoveState::Copying if self.is_lost(one) => {
-                    let fleet = self.fleet().await;
-                    match balance::replace(&fleet, one, |node| !self.is_alive(node)) {
-                        Some(to) => {
-                            let moved = Move { to: to.clone(), ..one.clone() };
-                            begun.push((place, change(image, &moved, Wanted::On(to.clone()))));
-                            progress.changed.insert(place, to);
-                        }
-                        None => progress.note = format!("no running node can take {}-{}", one.topic, one.index),
-                    }
-                }
-                MoveState::Waiting if *free > 0 => {
-                    *free -= 1;
-                    begun.push((place, change(image, one, Wanted::On(one.to.clone()))));
-                }
-                MoveState::Waiting | MoveState::Copying => {}
-            }
-        }
-        let (places, changes): (Vec<u32>, Vec<ReplicaChange>) = begun.into_iter().unzip();
-        for (place, result) in places.into_iter().zip(self.alter(changes).await?) {
+    async fn advance(
+        &self,
+        image: &Image,
+        operation: &Operation,
+        scheduler: &mut Scheduler<'_>,
+    ) -> Result<(), NotBegun> {
+        let fleet = if scheduler.needs_fleet(operation) { Some(self.fleet().await) } else { None };
+        let Round { starts, mut progress, standing } = scheduler.round(operation, fleet);
+
+        let changes = starts.values().map(|one| change(image, one, Wanted::On(one.to.clone()))).collect();
+        let results = self.alter(changes).await?;
+        for (place, result) in starts.keys().zip(results) {
             if let Err(refusal) = result {
                 progress.note = refusal.message;
-                progress.changed.remove(&place);
+                progress.changed.remove(place);
             }
         }
-        self.lead_as_wanted(operation, &progress.done).await;
-        if operation.finished as usize + progress.done.len() < operation.total as usize {
-            return self.record(operation, progress).await;
+        self.lead_as_wanted(operation, &progress).await;
+
+        match standing {
+            Standing::Unfinished => self.record(operation, progress).await,
+            Standing::Complete(note) => self.conclude(operation, progress, note).await,
+            Standing::Failed(note) => {
+                self.record(operation, progress).await?;
+                tracing::warn!(operation = operation.id, note, "an operation has failed");
+                abort(self, operation.id, OperationState::Failed, note).await
+            }
         }
-        self.conclude(operation, progress).await
     }
 
-    /// Finishes an operation whose moves are done. A decommission goes on until its node may stop.
-    async fn conclude(&self, operation: &Operation, mut progress: Progress) -> Result<(), NotBegun> {
+    /// Finishes an operation whose moves are done, with `note`. A decommission goes on until its node may stop.
+    async fn conclude(&self, operation: &Operation, mut progress: Progress, note: String) -> Result<(), NotBegun> {
         if let OperationKind::Decommission(node) = operation.kind {
             if self.image().is_used(node) {
                 match self.plan_leaving(node, false).await {
                     Ok(more) => progress.more = more.moves,
+                    // The figures change all the time, and each new note is a write to the metadata.
+                    Err(NotBegun::NoSpace(_)) => {
+                        progress.note = "waiting because the other nodes have too little disk space".to_owned();
+                    }
                     Err(why) => progress.note = format!("cancel this operation and start it again: {why}"),
                 }
                 return self.record(operation, progress).await;
@@ -278,23 +344,32 @@ impl Cluster {
             }
         }
         self.record(operation, progress).await?;
-        self.finish(operation, String::new()).await
+        self.finish(operation, note).await
     }
 
     /// Hands the partitions of finished moves to their preferred leaders, where possible.
-    async fn lead_as_wanted(&self, operation: &Operation, done: &BTreeSet<u32>) {
+    async fn lead_as_wanted(&self, operation: &Operation, progress: &Progress) {
         let image = self.image();
         let preferred = |place: &u32| {
-            let one = operation.moves.get(*place as usize)?;
+            let is_overtaken = progress.changed.contains_key(place);
+            let one = operation.moves.get(*place as usize).filter(|_| !is_overtaken)?;
             let partition = image.any_topic(&one.topic)?.partition(one.index)?;
             Some((partition.group, partition.wanted().next()?.node()))
         };
-        self.hand_over(done.iter().filter_map(preferred).collect::<Vec<_>>()).await;
+        self.hand_over(progress.done.iter().filter_map(preferred).collect::<Vec<_>>()).await;
     }
 
-    /// Whether a node that shall get a replica has died.
-    fn is_lost(&self, one: &Move) -> bool {
-        one.to.iter().any(|node| !one.from.contains(node) && self.router.is_given_up(*node))
+    fn target_state(&self, node: NodeId, disks: &BTreeMap<NodeId, DiskSpace>) -> TargetState {
+        let is_given_up_early = planted::is(Bug::PausedTargetGivenUp) && self.router.is_given_up(node);
+        if self.router.is_silent_for(node, TARGET_TIMEOUT) || is_given_up_early {
+            TargetState::Lost
+        } else if self.router.is_given_up(node) || self.verdicts().of(node).has_failed() {
+            TargetState::Down
+        } else if disks.get(&node).is_some_and(|disk| disk.is_waiting) {
+            TargetState::Full
+        } else {
+            TargetState::Ready
+        }
     }
 
     pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), NotBegun> {
@@ -320,6 +395,17 @@ impl Cluster {
         }
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
         Ok(outcome::each(self.control(Permit::node(Command::Place { terms: Terms::default(), what })).await?.outcome)?)
+    }
+}
+
+/// The moves that widen the thin shards. Nodes on which the shards do not fit are avoided like dead nodes.
+fn widening_that_fits(image: &Image, mut terms: Terms, fleet: &Fleet) -> Vec<Move> {
+    loop {
+        let moves = image.thin_shards(&terms);
+        match fleet.shortages(&moves).first() {
+            Some(shortage) => terms.dead.insert(shortage.node),
+            None => return moves,
+        };
     }
 }
 

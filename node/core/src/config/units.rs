@@ -14,6 +14,7 @@ use std::time::Duration;
 use super::error::{SettingError, SizeError};
 
 pub use duration::{duration_in_words, parse_duration, rounded_duration, show_duration};
+pub use model::units::rounded_bytes;
 pub use position::{NegativeOffset, PastEnd, SeekTo, Whence};
 pub use quantity::{QuantityError, Unit, kafka_setting, show_quota};
 pub use time::{SECONDS, TimeError, parse_time, since_1970};
@@ -53,18 +54,6 @@ pub trait Setting: Sized {
 pub struct ByteSize(pub u64);
 
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-
-/// Bytes for people: `1.2 MiB`.
-pub fn rounded_bytes(count: u64) -> String {
-    const SYMBOLS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut value = count as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit < SYMBOLS.len() - 1 {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", SYMBOLS[unit]) }
-}
 
 impl From<usize> for ByteSize {
     fn from(bytes: usize) -> Self {

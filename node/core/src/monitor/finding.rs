@@ -118,6 +118,8 @@ pub enum Finding {
     IssuerUnreachable { node: u32, reason: String },
     /// Two nodes have different settings for an OAuth issuer, so they accept different tokens.
     IssuersDiffer { reason: String },
+    /// Replicas on a node copy no more data until its disk has more free space.
+    CopyWaiting { node: u32, reason: String },
     /// A migration is in progress.
     MigrationRunning { notice: MigrationNotice },
     /// A node is drained.
@@ -247,6 +249,7 @@ impl Finding {
             Self::IssuerUnreachable { .. } => warning("issuer_unreachable"),
             Self::DuplicateNode { .. } => warning("duplicate_node"),
             Self::IssuersDiffer { .. } => warning("issuers_differ"),
+            Self::CopyWaiting { .. } => warning("copy_waiting"),
             Self::MigrationRunning { .. } => FindingKind { name: "migration_running", severity: Severity::Note },
             Self::Drained { .. } => FindingKind { name: "drained", severity: Severity::Note },
             Self::Leaving { .. } => FindingKind { name: "leaving", severity: Severity::Note },
@@ -273,6 +276,7 @@ impl Finding {
             | Self::NodeSlow { node, .. }
             | Self::CertificateInvalid { node, .. }
             | Self::IssuerUnreachable { node, .. }
+            | Self::CopyWaiting { node, .. }
             | Self::NodeUnready { node, .. }
             | Self::NodeStalls { node }
             | Self::ClockWrong { node, .. }
@@ -287,7 +291,7 @@ impl Finding {
         let partitions =
             |count: u64| if count == 1 { "1 partition has".to_owned() } else { format!("{count} partitions have") };
         match self {
-            Self::Fork { reason } | Self::IssuersDiffer { reason } => reason.clone(),
+            Self::Fork { reason } | Self::IssuersDiffer { reason } | Self::CopyWaiting { reason, .. } => reason.clone(),
             Self::ReplicasDiffer { difference } => difference.to_string(),
             Self::NoMajority { missing } => {
                 let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
@@ -385,6 +389,7 @@ impl Finding {
             Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",
             Self::IssuersDiffer { .. } => "Give all nodes the same `oauth` settings.",
             Self::DuplicateNode { .. } => "Give that machine its own node id and an empty data directory.",
+            Self::CopyWaiting { .. } => "Free disk space on the node, or cancel the moves in `flotilla operation ls`.",
             Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",
             Self::UnderReplicated { .. } => "Do not stop another node until these replicas are in sync.",
             Self::ArchiveDamaged { .. } => {

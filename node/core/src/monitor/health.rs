@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use model::balance::DiskSpace;
 use model::controller::{Duty, Partition, Retirements};
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,6 +20,7 @@ use super::issuers::{issuer_findings, unreachable_issuers};
 use super::migrations::{migration_findings, show_migrations};
 use super::racks::rack_findings;
 use crate::cluster::{NodeFault, NodeReport};
+use crate::config::units::rounded_bytes;
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
 use crate::rpc::requests::{DiskContents, Duplicates, Security, Sizes};
@@ -156,6 +158,7 @@ impl Monitor {
     fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reported: Vec<Finding>) -> Vec<Finding> {
         let mut findings = reported;
         findings.extend(disk_quota_findings(self));
+        findings.extend(waiting_copies(self.disk_spaces()));
         findings.extend(self.cluster.forks().into_iter().map(|reason| Finding::Fork { reason }));
         findings
             .extend(self.cluster.differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }));
@@ -265,6 +268,19 @@ impl Monitor {
         let voters: Vec<NodeId> = voter_sets.first().into_iter().flatten().map(|voter| voter.node()).collect();
         findings.extend(rack_findings(&image, &voters));
     }
+}
+
+fn waiting_copies(disks: BTreeMap<NodeId, DiskSpace>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (node, disk) in disks.into_iter().filter(|(_, disk)| disk.is_waiting) {
+        let reason = format!(
+            "replicas on node {node} wait for disk space: the disk has {} free and must keep a reserve of {}",
+            rounded_bytes(disk.free_bytes),
+            rounded_bytes(disk.reserve_bytes)
+        );
+        findings.push(Finding::CopyWaiting { node: node.0, reason });
+    }
+    findings
 }
 
 /// Adds a finding for each fault, and avoids reporting one cause twice. `me` is the responding node.

@@ -11,7 +11,7 @@ impl Finding {
             Self::ReplicasDiffer { .. } => "#replicas-differ",
             Self::NoMajority { .. } | Self::NoController => "#quorum-is-lost-a-majority-of-nodes-is-down",
             Self::Leaderless { .. } => "#offline-partitions-have-no-leader",
-            Self::DiskLow { .. } => "#a-disk-is-full",
+            Self::DiskLow { .. } | Self::CopyWaiting { .. } => "#a-disk-is-full",
             Self::DiskQuotaReached { .. } | Self::DiskQuotaLow { .. } => "#a-disk-quota-is-reached",
             Self::LimitNear { .. } => "#a-limit-is-nearly-reached",
             Self::NodeDown { .. } => "#a-node-is-down",

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::NodeId;
+use model::balance::DiskSpace;
 use tokio::time::MissedTickBehavior;
 
 use super::Peers;
@@ -41,6 +42,7 @@ pub async fn run(
     clock: &SharedClock,
     every: Duration,
     now: impl Fn() -> Heartbeat + Send,
+    disk_space: impl Fn() -> Option<DiskSpace> + Send,
 ) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -66,7 +68,7 @@ pub async fn run(
         let machine_ahead_seconds = (time.machine_ms - time.smoothed_ms) / 1_000;
         let slack_ms = router.slack().as_millis() as u32;
         let progress = Some(router.verdicts().report(me).unwrap_or_default());
-        let outlook = Outlook { hears, slack_ms, machine_ahead_seconds, progress }.encode();
+        let outlook = Outlook { hears, slack_ms, machine_ahead_seconds, progress, disk: disk_space() }.encode();
 
         for node in others {
             heartbeat.hears = router.hears(node);

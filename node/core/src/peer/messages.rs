@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
+use model::balance::DiskSpace;
 use model::named::Report;
 use model::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,9 @@ pub struct Outlook {
     /// The sender's report on its own progress.
     #[serde(default, skip_serializing_if = "model::named::is_default")]
     pub progress: Option<ProgressReport>,
+    /// The sender's disk space. Release 0.4.0 does not report it.
+    #[serde(default, skip_serializing_if = "model::named::is_default")]
+    pub disk: Option<DiskSpace>,
 }
 
 impl Outlook {

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::balance::DiskSpace;
 use model::{GroupId, NodeId};
 use tokio::time::Instant;
 
@@ -43,6 +44,8 @@ pub struct PeerState {
     pub hears_us: bool,
     /// The peer's disk takes writes.
     pub disk_ok: bool,
+    /// `None` if the peer does not report its disk space.
+    pub disk: Option<DiskSpace>,
     /// The peer is stopping and accepts no leadership.
     pub stopping: bool,
     /// The version of the peer's image.
@@ -159,10 +162,15 @@ impl Router {
     /// Whether `node` has been silent long enough that its node id and its exclusive queues may be released, and not
     /// only towards this node. Only the silence counts, even if the node has [`Liveness::Ended`].
     pub fn is_gone(&self, node: NodeId) -> bool {
+        self.is_silent_for(node, GONE)
+    }
+
+    /// Whether neither this node nor any other has heard `node` for `time`. Counts from this node's start at most.
+    pub fn is_silent_for(&self, node: NodeId, time: Duration) -> bool {
         let silent_beyond_slack = |peer: &Peer| peer.seen.elapsed().saturating_sub(peer.slack);
         let silent = self.peers.read().get(&node).map_or(self.uptime(), silent_beyond_slack);
         let silent = self.witnessed_ago(node).map_or(silent, |ago| ago.min(silent));
-        node != self.node && silent >= GONE.max(self.dead_after)
+        node != self.node && silent >= time.max(self.dead_after)
     }
 
     /// The other nodes that are alive.

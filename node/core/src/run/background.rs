@@ -120,7 +120,8 @@ fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
             wall_ms: None,
         };
         let every = rooms.config().raft.node_heartbeat;
-        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.clock(), every, now).await;
+        let disk_space = || rooms.disk_space();
+        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.clock(), every, now, disk_space).await;
     }
 }
 

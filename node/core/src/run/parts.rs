@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, watch};
 use super::{Addresses, Error};
 use crate::access::{Access, Verifier};
 use crate::actors::OPENINGS;
-use crate::base::{Base, Context, Membership};
+use crate::base::{Base, Context, Membership, alarm_bytes};
 use crate::cluster::bootstrap::Bootstrap;
 use crate::config::{Config, Extras, OnFailure, hosts_of};
 use crate::metrics::Metrics;
@@ -103,7 +103,9 @@ pub(super) fn build_rooms(
     let node = NodeId(config.node_id);
     let clock = Arc::new(SharedClock::new(seams.clock.clone()));
     let leader_queue_bytes = extras.buffers.disk_queue.of(config.limits.append_bytes);
+    let reserve = Arc::new(raft::DiskReserve::new(alarm_bytes(config.storage.disk_free_bytes_min)));
     let options = raft::Options {
+        reserve: reserve.clone(),
         quiesce_after: Some(config.raft.quiesce_after).filter(|after| !after.is_zero()),
         catch_up_bytes_per_second: config.raft.catch_up_bytes_per_second,
         led_at_shutdown,
@@ -138,6 +140,7 @@ pub(super) fn build_rooms(
         reader,
         budget: context.budget.clone(),
         fairness,
+        reserve,
         image: context.image.subscribe(),
         membership: membership.subscribe(),
         conditions: Default::default(),

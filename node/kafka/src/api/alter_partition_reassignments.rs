@@ -1,9 +1,12 @@
 //! AlterPartitionReassignments (45): starts or cancels reassignments (KIP-455, KIP-860). The response does not wait for
 //! them: each partition's leader carries them out, and ListPartitionReassignments shows them meanwhile.
+//! A request that raises a replication factor is rejected if the new replicas do not fit on the disks.
 use model::PartitionIndex;
 use model::controller::internal::STRINGS_TOPIC;
+use model::controller::security::Resource;
 use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
-use node_core::cluster::outcome;
+use node_core::access::Alter;
+use node_core::cluster::{check_added_replicas, outcome};
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_partition_reassignments::{
     ReassignablePartition, ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -28,12 +31,13 @@ pub(crate) async fn answer(
     let indexes: Vec<i32> = keyed.iter().map(|((_, index), _)| *index).collect();
     let items = refuse_twice(keyed, |(topic, index)| format!("Duplicate partition {index} of topic '{topic}'."));
     let items = items.into_iter().map(|item| item.and_then(|((topic, _), partition)| change(topic, partition)));
+    let items: Vec<_> = items.collect();
+    let items = if may_change_count { refuse_without_space(&call, items).await } else { items };
     let command = |changes| {
         let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count });
         Command::Place { terms: Terms::default(), what }
     };
-    let results =
-        control::each(&call, clamp_timeout(request.timeout_ms), items.collect(), command, outcome::each).await;
+    let results = control::each(&call, clamp_timeout(request.timeout_ms), items, command, outcome::each).await;
     let mut partitions = indexes.into_iter().zip(results).map(|(partition_index, result)| {
         let refusal = result.err();
         ReassignablePartitionResponse {
@@ -52,6 +56,22 @@ pub(crate) async fn answer(
         allow_replication_factor_change: may_change_count,
         ..Default::default()
     }
+}
+
+/// Refuses all changes if the replicas that they add do not fit.
+async fn refuse_without_space(
+    call: &Call,
+    items: Vec<Result<ReplicaChange, KafkaError>>,
+) -> Vec<Result<ReplicaChange, KafkaError>> {
+    // The figures are only for callers that may make the change.
+    if call.authorize(Alter, Resource::CLUSTER).is_err() {
+        return items;
+    }
+
+    let changes: Vec<ReplicaChange> = items.iter().flatten().cloned().collect();
+    let Err(why) = Box::pin(check_added_replicas(&call.rooms().cluster, &changes)).await else { return items };
+    let refusal = KafkaError::new(ErrorCode::InvalidReplicaAssignment, why.to_string());
+    items.into_iter().map(|item| item.and(Err(refusal.clone()))).collect()
 }
 
 /// A null list of replicas cancels the reassignment.

@@ -5,7 +5,7 @@ use model::controller::Image;
 use model::controller::security::Resource;
 use node_core::access::Alter;
 use node_core::base::PartitionRef;
-use node_core::cluster::{ClusterAdmin, TransferError};
+use node_core::cluster::{ClusterAdmin, NEWS_TIMEOUT, TransferError};
 use tokio::time::{Instant, timeout_at};
 use wire::kafka::messages::elect_leaders::{PartitionResult, ReplicaElectionResult};
 use wire::kafka::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -38,6 +38,8 @@ pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLea
             .collect(),
     };
     let deadline = Instant::now() + clamp_timeout(request.timeout_ms);
+    // A partition that cannot be transferred must get its own error before the request times out.
+    let news_deadline = Instant::now() + NEWS_TIMEOUT.min(clamp_timeout(request.timeout_ms) / 2);
     let election = request.election_type;
     let elect = |(topic, index): (Str, i32)| {
         let call = &call;
@@ -47,7 +49,9 @@ pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLea
             let late = |_elapsed| Err(KafkaError::from(ErrorCode::RequestTimedOut));
             let elected = match found {
                 Ok((cluster, partition)) => {
-                    timeout_at(deadline, elect(call, cluster, election, partition)).await.unwrap_or_else(late)
+                    timeout_at(deadline, elect(call, cluster, election, partition, news_deadline))
+                        .await
+                        .unwrap_or_else(late)
                 }
                 Err(code) => Err(code.into()),
             };
@@ -89,9 +93,19 @@ fn find(image: &Image, topic: &Str, index: i32) -> Result<PartitionRef, ErrorCod
     Ok(PartitionRef { topic: topic_partition.topic, index: topic_partition.partition })
 }
 
-async fn elect(call: &Call, cluster: &ClusterAdmin, election: i8, partition: PartitionRef) -> Result<(), KafkaError> {
+async fn elect(
+    call: &Call,
+    cluster: &ClusterAdmin,
+    election: i8,
+    partition: PartitionRef,
+    news_deadline: Instant,
+) -> Result<(), KafkaError> {
     match election {
-        PREFERRED => cluster.transfer(partition, None).await.map(drop).map_err(|unmoved| refusal(&unmoved)),
+        PREFERRED => cluster
+            .transfer_waiting(partition, None, news_deadline)
+            .await
+            .map(drop)
+            .map_err(|unmoved| refusal(&unmoved)),
         UNCLEAN if call.rooms().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
             let words = "Unclean leader election is not supported. Electing a leader requires a quorum of replicas.";

@@ -33,6 +33,14 @@ pub(super) fn capacity(path: &Path) -> Result<Capacity, Error> {
     Ok(Capacity { total: device.f_blocks * device.f_frsize, free: device.f_bavail * device.f_frsize })
 }
 
+/// Identifies the file system of `path` among those of all machines, by the kernel's random boot id and the device
+/// number. `None` without `/proc`.
+pub(super) fn file_system(path: &Path) -> Option<u64> {
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.replace('-', "");
+    let machine = u64::from_str_radix(boot_id.get(..16)?, 16).ok()?;
+    Some(machine ^ fs::metadata(path).ok()?.dev())
+}
+
 /// The numbers of the files whose name is a number followed by `suffix`, in ascending order.
 pub(super) fn file_numbers(path: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
     let mut numbers = Vec::new();
