@@ -219,6 +219,13 @@ groups:
         annotations:
           summary: "A replica is quarantined because its data is inconsistent or differs from its leader's log. Check /readyz on its node to see the replica, the reason and what to do."
           runbook: docs/runbook.md#a-replica-is-quarantined
+      - alert: ReplicaDamaged
+        expr: flotilla:findings{kind="replica_damaged"} > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "A replica has unreadable or inconsistent data, and has not been repaired automatically. Run `flotilla cluster health` to see the node, the replica, the error and what to do."
+          runbook: docs/runbook.md#a-replica-is-quarantined
       - alert: ReplicasDiffer
         expr: max by (cluster_id, group, nodes) (flotilla_replicas_differ_at_index * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 0m

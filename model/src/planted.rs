@@ -169,6 +169,7 @@ bugs! {
     OtherIssuersKeyAccepted = "the keys of all issuers verify a token (one issuer can impersonate the users of another)",
     CopyIgnoresReserve = "neither the planner nor a copy looks at the free disk space (a decommission fills every disk)",
     PausedTargetGivenUp = "an operation gives up a target node after a few missed heartbeats, and still reports success (a rebalance moves nothing)",
+    ReadErrorIgnored = "a repeated EIO does not count as damage (consumers stall at a bad sector although other replicas are intact)",
 }
 
 impl Bug {

@@ -1,6 +1,7 @@
 //! Hosts all Raft groups of one node: opens, closes and destroys their replicas. Owns the `storage::Writer`.
 //! Invariants: a group is open at most once; only replicas of revision 1 found a group, and only on an unused log.
 
+mod damage;
 mod requests;
 mod resign;
 mod restart;

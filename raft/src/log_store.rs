@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
@@ -27,6 +28,9 @@ use crate::types::{
     to_stored,
 };
 
+/// How long replication waits before it reads a damaged entry again.
+const DAMAGE_RETRY_DELAY: Duration = Duration::from_millis(500);
+
 /// The log of one group. Clones share it.
 #[derive(Clone)]
 pub(crate) struct LogStore {
@@ -46,8 +50,6 @@ struct Marks {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
-    /// Whether a read has found a damaged entry. This is not stored.
-    is_damaged: bool,
 }
 
 /// Reads the term of a replica's stored vote. The term is readable before the replica acts on that vote.
@@ -116,7 +118,6 @@ impl LogStore {
             vote: vote.map(Vote::from),
             committed: committed.map(LogId::from),
             purged: purged.map(LogId::from),
-            is_damaged: false,
         };
         let marks = Arc::new(Mutex::new(marks));
         Ok(LogStore { group, writer, reader, marks, watch: None, applied: None, members_written: Arc::default() })
@@ -164,11 +165,15 @@ impl LogStore {
         self.marks().purged.map(|purged| purged.index)
     }
 
-    /// The error for a replica that openraft failed to start. If a damaged entry was the cause, every restart would
+    /// The error for a replica that openraft failed to start. If damaged data was the cause, every restart would
     /// fail too, so the replica is quarantined and can be rebuilt.
     pub(crate) fn start_error(&self, reason: String) -> Error {
         let group = self.group;
-        if self.marks().is_damaged { Error::Quarantined { group, reason } } else { Error::Stopped { group, reason } }
+        if self.is_damaged() { Error::Quarantined { group, reason } } else { Error::Stopped { group, reason } }
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.reader.damage().reason(self.group).is_some()
     }
 
     /// Whether nothing was ever written for this replica.
@@ -212,10 +217,24 @@ impl LogStore {
             return Ok(Vec::new());
         }
         let entries = self.reader.entries(self.group, from, to, bytes).await;
-        if let Err(storage::Error::Corrupt(_)) = &entries {
-            self.set_marks(|marks| marks.is_damaged = true);
-        }
         entries.map_err(|error| failed(&error))?.into_iter().map(from_stored).collect()
+    }
+
+    /// Reads entries one at a time, up to the first unreadable one. A follower then gets as far as this replica can
+    /// take it, so leaders that are damaged at different entries can fill the follower together.
+    async fn read_until_damage(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for index in from..to {
+            let read = self.reader.entries(self.group, index, index + 1, 0).await;
+            let Some(entry) = read.unwrap_or_default().pop() else { break };
+            bytes += entry.payload.len();
+            entries.push(from_stored(entry)?);
+            if bytes >= FRAME_BYTES {
+                break;
+            }
+        }
+        Ok(entries)
     }
 }
 
@@ -274,8 +293,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Box::pin(entries.map_ok(move |entry| read_ahead.admit(entry)))
     }
 
+    /// Reads for replication, the only user of this method. An error would stop the whole replica, although damage
+    /// affects only the followers that need those entries. After an empty result, openraft tries again.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start, end, FRAME_BYTES).await
+        let read = self.read(start, end, FRAME_BYTES).await;
+        if read.is_ok() || !self.is_damaged() {
+            return read;
+        }
+
+        let readable = self.read_until_damage(start, end).await?;
+        if readable.is_empty() {
+            tokio::time::sleep(DAMAGE_RETRY_DELAY).await;
+        }
+        Ok(readable)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {

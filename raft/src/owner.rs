@@ -36,17 +36,19 @@ fn stopped(group: GroupId) -> impl Fn(std::io::Error) -> Error {
     move |error| Error::Stopped { group, reason: error.to_string() }
 }
 
-async fn wipe(writer: &Writer, group: GroupId) -> Result<(), Error> {
+async fn wipe(writer: &Writer, reader: &Reader, group: GroupId) -> Result<(), Error> {
     let (done, wait) = awaited();
     writer.destroy(group, done);
-    wait.await.map_err(stopped(group))
+    wait.await.map_err(stopped(group))?;
+    reader.damage().forget(group);
+    Ok(())
 }
 
 /// Destroys the group's data, unless it belongs to a later replica than `replica`.
 pub(crate) async fn destroy(writer: &Writer, reader: &Reader, group: GroupId, replica: ReplicaId) -> Result<(), Error> {
     match read(reader, group).map_err(stopped(group))? {
         Some(owner) if owner.revision() > replica.revision() => Ok(()),
-        Some(_) | None => wipe(writer, group).await,
+        Some(_) | None => wipe(writer, reader, group).await,
     }
 }
 
@@ -57,7 +59,7 @@ pub(crate) async fn claim(writer: &Writer, reader: &Reader, group: GroupId, repl
         Some(owner) if owner == replica => return Ok(()),
         Some(owner) if owner.revision() > replica.revision() => return Err(Error::Superseded { group, by: owner }),
         None if replica.revision() == 1 => {}
-        Some(_) | None => wipe(writer, group).await?,
+        Some(_) | None => wipe(writer, reader, group).await?,
     }
     let value = Some(codec::encode(&replica));
     writer.put(vec![Row { group, kind: RowKind::Local, suffix: bytes::Bytes::new(), value }], unwatched());

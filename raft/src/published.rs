@@ -138,6 +138,8 @@ pub(crate) struct Digests {
     pub(crate) here: Option<LogDigest>,
     leader: Option<LogDigest>,
     quarantine_reason: Option<String>,
+    /// The replica is asking the other voters whether the group can do without it.
+    pub(crate) is_quarantine_pending: bool,
 }
 
 impl Digests {
@@ -247,6 +249,11 @@ impl Published {
         if self.purge_target(purged).is_some() {
             self.snapshot_due.notify_one();
         }
+    }
+
+    /// Makes the requested purge overdue at once.
+    pub(crate) fn make_purge_overdue(&self) {
+        self.purge.overdue.store(self.purge.requested.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Whether a follower at `matched` holds up an overdue purge, and gets a checkpoint instead of entries.

@@ -18,9 +18,13 @@ pub(crate) fn describe_mismatch(here: LogDigest, leader: LogDigest) -> String {
     )
 }
 
+pub(crate) fn log(group: GroupId, verdict: &str) {
+    tracing::error!(%group, verdict, "a replica is quarantined");
+}
+
 /// Logs the reason and queues its row.
 pub(crate) fn store(writer: &Writer, group: GroupId, verdict: &str) {
-    tracing::error!(%group, verdict, "a replica is quarantined");
+    log(group, verdict);
     let value = Some(Bytes::copy_from_slice(verdict.as_bytes()));
     writer.put(vec![Row { group, kind: RowKind::Verdict, suffix: Bytes::new(), value }], unwatched());
 }

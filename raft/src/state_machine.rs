@@ -226,6 +226,14 @@ impl StateMachine {
         Source::New(SnapshotMeta { last_log_id: state.last, last_membership: state.members.clone() }, data)
     }
 
+    /// The current state of a running controller or coordinator. A follower gets it if the stored snapshot is
+    /// unreadable.
+    fn snapshot_in_memory(&self) -> Option<Snapshot> {
+        let state = self.published.read();
+        let meta = SnapshotMeta { last_log_id: Some(state.last?), last_membership: state.members.clone() };
+        Some(Snapshot { meta, snapshot: state.machine.encode_whole()? })
+    }
+
     /// The tables in which the partition has rows. Only those are cleared, because each range deletion slows down
     /// RocksDB's reads until the next flush.
     fn used_tables(&self) -> io::Result<Vec<RowKind>> {
@@ -307,7 +315,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 checkpoint::read(&self.snapshots.reader, self.group, index, covered).map(Some)
             }
             None => {
-                let snapshot = self.snapshots.read()?;
+                let snapshot =
+                    self.snapshots.read().or_else(|error| self.snapshot_in_memory().map(Some).ok_or(error))?;
                 if let Some(bytes) =
                     snapshot.as_ref().map(|one| one.snapshot.len()).filter(|len| *len > SNAPSHOT_BYTES_MAX)
                 {

@@ -288,7 +288,11 @@ async fn follow(
 
 /// Takes the snapshot that is due. A partition's log is then purged up to it, never before.
 async fn snapshot_and_purge(group: GroupId, raft: Raft, published: Arc<Published>) {
-    let target = published.purge_target(None);
+    snapshot_and_purge_to(group, &raft, &published, published.purge_target(None)).await;
+}
+
+/// Takes a snapshot, and purges the log up to `target` once the snapshot covers that entry.
+pub(crate) async fn snapshot_and_purge_to(group: GroupId, raft: &Raft, published: &Published, target: Option<u64>) {
     // The group has stopped; its checkpoint and its log stay.
     if raft.trigger().snapshot().await.is_err() {
         return;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use model::GroupId;
 
 use crate::committer::{Change, Done};
+use crate::damage::CheckedEngine;
 use crate::engine::{Engine, Op, Rows, ScanLimit, Table};
 use crate::{Error, Reader, RowKind, Writer, keys};
 
@@ -23,7 +24,7 @@ pub enum DerivedChange {
 
 /// The derived rows of one group. Reads block on the device, and two of them may see different moments.
 pub struct DerivedRows<'a> {
-    engine: &'a dyn Engine,
+    engine: &'a CheckedEngine,
     group: GroupId,
 }
 
@@ -31,7 +32,7 @@ impl DerivedRows<'_> {
     /// # Errors
     /// The engine's error.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.engine.get(Table::Meta, &keys::derived(self.group, key))
+        self.engine.row(self.group, keys::derived(self.group, key))
     }
 
     /// Up to `count` rows of `from..to`, and fewer if they are large; none only if there is none.
@@ -43,7 +44,8 @@ impl DerivedRows<'_> {
             return Ok(Rows::new());
         }
         let [from, to] = [from, to].map(|key| keys::derived(self.group, key));
-        let rows = self.engine.scan(Table::Meta, &from, &to, ScanLimit { bytes: SCAN_BYTES, rows: count }, reverse)?;
+        let limit = ScanLimit { bytes: SCAN_BYTES, rows: count };
+        let rows = self.engine.rows(Some(self.group), from, to, limit, reverse)?;
         rows.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.1, value))).collect()
     }
 }
@@ -121,7 +123,7 @@ mod tests {
         for group in [destroyed, orphaned, kept] {
             written(|done| writer.change_derived(group, DerivedChange::Rows(vec![(vec![7], value())]), done)).await;
         }
-        let has_row = |group| DerivedRows { engine: engine.as_ref(), group }.get(&[7]).unwrap().is_some();
+        let has_row = |group| engine.get(Table::Meta, &keys::derived(group, &[7])).unwrap().is_some();
 
         written(|done| writer.destroy(destroyed, done)).await;
         assert_eq!([destroyed, orphaned, kept].map(has_row), [false, true, true]);

@@ -139,6 +139,21 @@ pub trait Engine: Send + Sync + 'static {
     /// `Io` or `Corrupt`.
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: ScanLimit, reverse: bool) -> Result<Rows, Error>;
 
+    /// Reads something other than the tables from the device, to tell a failed disk from a bad sector. May block on the
+    /// device.
+    ///
+    /// # Errors
+    /// `Io`.
+    fn check_device(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// The log keys at which the engine's background work has failed to read since the last call. The unreadable entry
+    /// is the first or the second one from such a key on. Never blocks on the device.
+    fn take_suspect_keys(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
     /// Runs a job that may block: a small pool in the product, inline in the simulation. Ends when the job has run;
     /// a job of a closing engine may be dropped unrun.
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()>;

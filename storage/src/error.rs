@@ -3,11 +3,26 @@
 use std::sync::Arc;
 
 use model::GroupId;
+use model::planted::{self, Bug};
+
+/// The operating system's messages for a read whose data may be lost. RocksDB provides no error numbers.
+const DATA_LOSS_MESSAGES: [&str; 6] = [
+    // EIO, in glibc and in musl.
+    "Input/output error",
+    "I/O error",
+    // ENODATA: a medium error during direct I/O.
+    "No data available",
+    // EBADMSG and EUCLEAN: the file system has found a wrong checksum or a corrupt structure.
+    "Bad message",
+    "Structure needs cleaning",
+    // ENOENT: a file of the store is gone.
+    "No such file or directory",
+];
 
 /// A failure of the store. Each variant needs a different reaction from the caller.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The device or the engine failed; the committer closes for good on it.
+    /// The device or the engine failed. After a failed write, the committer closes permanently.
     #[error("input/output error: {0}")]
     Io(String),
     /// No space left on the device.
@@ -36,7 +51,7 @@ pub enum Error {
     /// The folder is marked: its node was removed, or it is an old copy or a duplicate. The text says what to do.
     #[error("{0}")]
     Condemned(String),
-    /// Stored bytes are not what was written: do not serve, do not delete, rebuild this replica from its peers.
+    /// Stored bytes are unreadable, or differ from what was written. The replica must be rebuilt from its peers.
     #[error("corrupt store: {0}")]
     Corrupt(String),
     /// Two entries of one log share an index, or one is missing: same reaction as `Corrupt`.
@@ -47,6 +62,18 @@ pub enum Error {
     Decode(String),
     #[error(transparent)]
     Closed(#[from] Closed),
+}
+
+impl Error {
+    /// Whether a read with this error has found damaged data, provided that a retry fails too.
+    pub(crate) fn suggests_damage(&self) -> bool {
+        match self {
+            Error::Corrupt(_) | Error::Broken { .. } => true,
+            Error::Io(_) if planted::is(Bug::ReadErrorIgnored) => false,
+            Error::Io(text) => DATA_LOSS_MESSAGES.into_iter().any(|message| text.contains(message)),
+            _ => false,
+        }
+    }
 }
 
 /// The committer takes no more writes, or refused this one.

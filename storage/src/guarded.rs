@@ -55,6 +55,14 @@ impl Engine for Guarded {
         self.engine.scan(table, from, to, limit, reverse)
     }
 
+    fn check_device(&self) -> Result<(), Error> {
+        self.engine.check_device()
+    }
+
+    fn take_suspect_keys(&self) -> Vec<Vec<u8>> {
+        self.engine.take_suspect_keys()
+    }
+
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {
         self.engine.run(job)
     }

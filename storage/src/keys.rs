@@ -121,6 +121,11 @@ pub fn log_end(group: GroupId) -> Bytes {
     }
 }
 
+/// The group of a log key, or of the beginning of one.
+pub(crate) fn log_group(key: &[u8]) -> Option<GroupId> {
+    key.first_chunk::<4>().map(|group| GroupId(u32::from_be_bytes(*group)))
+}
+
 /// Group, index and term of a log key.
 ///
 /// # Errors

@@ -7,8 +7,9 @@
 //! After a crash, the tables therefore match the applied index. That write may be deferred for less than a second,
 //! because later entries replace most rows (`deferred`).
 //!
-//! An I/O error closes the committer permanently, and nothing more is acknowledged. The same happens after a failed
-//! sync of one of the few rows that bypass the committer (`guarded`).
+//! A failed write closes the committer permanently, and nothing more is acknowledged. The same happens after a failed
+//! sync of one of the few rows that bypass the committer (`guarded`), and when the whole disk is unreadable. A read
+//! that finds damaged data only records the affected Raft group (`damage`).
 //!
 //! # Invariants
 //! Changes are written in the order in which `Writer` accepts them. A synced change whose `Done` received `Ok` survives
@@ -18,6 +19,7 @@
 pub mod codec;
 pub mod committer;
 pub mod compression;
+mod damage;
 mod deferred;
 mod derived;
 pub mod engine;
@@ -42,6 +44,7 @@ mod tail;
 mod writer;
 
 pub use committer::{Committer, Done};
+pub use damage::Damage;
 pub use derived::{DerivedChange, DerivedRows};
 pub use engine::{Engine, Op, ScanLimit, Table};
 pub use error::{Closed, Error};

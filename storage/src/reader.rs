@@ -1,6 +1,7 @@
 //! Reads logs and rows: from the tail cache, or else from the engine on its blocking pool. Never writes.
 //! Invariants: a read returns consecutive entries of the log as it was at one moment; entries from the engine have a
-//! valid header. The caller checks the checksums of batches.
+//! valid header; every read of the engine reports the damage that it finds (`damage`). The caller checks the checksums
+//! of batches.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::committer::Queue;
+use crate::damage::{CheckedEngine, Damage};
 use crate::engine::{DiskUsage, Engine, ScanLimit, Table, housekeeping};
 use crate::reread::RereadCache;
 use crate::tail::Tails;
@@ -34,7 +36,7 @@ const STEP: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
 /// Reads a store. Cloning is cheap.
 #[derive(Clone)]
 pub struct Reader {
-    engine: Arc<dyn Engine>,
+    engine: Arc<CheckedEngine>,
     tails: Arc<Tails>,
     queue: Arc<Queue>,
     rereads: Arc<RereadCache>,
@@ -46,6 +48,7 @@ pub struct Reader {
 
 impl Reader {
     pub(crate) fn new(engine: Arc<dyn Engine>, tails: Arc<Tails>, queue: Arc<Queue>, aside_pauses: u32) -> Self {
+        let engine = Arc::new(CheckedEngine::new(engine, queue.clone()));
         Reader { engine, tails, queue, rereads: Arc::default(), measured_usage: Arc::default(), aside_pauses }
     }
 
@@ -53,7 +56,7 @@ impl Reader {
     /// one.
     ///
     /// # Errors
-    /// `Broken` or `Corrupt`: this replica must not serve. `Io`, or `Closed` while the engine shuts down.
+    /// `Broken` or `Corrupt` for damaged data. `Io`, or `Closed` while the engine shuts down.
     pub async fn entries(&self, group: GroupId, from: u64, to: u64, max_bytes: usize) -> Result<Vec<LogEntry>, Error> {
         self.read(group, from..to, max_bytes, false).await
     }
@@ -99,9 +102,9 @@ impl Reader {
 
             let pauses = aside && found.busy && self.aside_pauses > 0;
             let bytes = if pauses { max_bytes.min(ASIDE_BYTES) } else { max_bytes };
-            let range = found.cold.clone();
+            let read = self.log_read(group, found.cold.clone(), bytes, found.edited);
             let since = Instant::now();
-            let cold = self.blocking(move |engine| read_log(engine, group, range, bytes)).await?;
+            let cold = self.blocking(move |engine| engine.read(Some(group), read)).await?;
             if self.tails.edited(group) == found.edited {
                 let cold = cold?;
                 if aside {
@@ -114,6 +117,24 @@ impl Reader {
             }
         }
         Err(Error::Broken { group, index: wanted.start, what: format!("truncated {ATTEMPTS} times during one read") })
+    }
+
+    /// A read of entries from the engine, for the log as it was at `edited`. Missing entries are no damage if the log
+    /// has been cut or destroyed since then, so the read then returns nothing.
+    fn log_read(
+        &self,
+        group: GroupId,
+        range: Range<u64>,
+        bytes: usize,
+        edited: u64,
+    ) -> impl Fn(&dyn Engine) -> Result<Vec<LogEntry>, Error> + Send + Sync + use<> {
+        let tails = self.tails.clone();
+        move |engine: &dyn Engine| match read_log(engine, group, range.clone(), bytes) {
+            Err(Error::Broken { .. }) if tails.edited(group) != edited || tails.first(group).is_none() => {
+                Ok(Vec::new())
+            }
+            entries => entries,
+        }
     }
 
     /// Pauses if `bytes` complete the next `ASIDE_BYTES`. The pause ends early once this node's leaders have taken half
@@ -174,7 +195,8 @@ impl Reader {
             if let Some(term) = last.term {
                 return Ok(Some((last.index, term)));
             }
-            let entries = read_log(self.engine.as_ref(), group, last.index..last.index + 1, 0);
+            let read = self.log_read(group, last.index..last.index + 1, 0, last.edited);
+            let entries = self.engine.read(Some(group), read);
             if self.tails.edited(group) == last.edited {
                 return match entries?.pop() {
                     Some(entry) => Ok(Some((entry.index, entry.term))),
@@ -195,7 +217,7 @@ impl Reader {
     /// # Errors
     /// The engine's error.
     pub fn rows(&self, group: GroupId, kind: RowKind) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let found = scan_all(self.engine.as_ref(), keys::meta(kind, group, &[]), keys::meta_end(kind, group))?;
+        let found = scan_all(&self.engine, kind, Some(group))?;
         found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.1, value))).collect()
     }
 
@@ -213,7 +235,7 @@ impl Reader {
     ) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let from = keys::meta(kind, group, from);
         let limit = ScanLimit { rows: count, ..STEP };
-        let found = self.engine.scan(Table::Meta, &from, &keys::meta_end(kind, group), limit, false)?;
+        let found = self.engine.rows(Some(group), from, keys::meta_end(kind, group), limit, false)?;
         found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.1, value))).collect()
     }
 
@@ -234,7 +256,7 @@ impl Reader {
     /// # Errors
     /// The engine's error.
     pub fn row(&self, group: GroupId, kind: RowKind) -> Result<Option<Bytes>, Error> {
-        self.engine.get(Table::Meta, &keys::meta(kind, group, &[]))
+        self.row_at(group, kind, &[])
     }
 
     /// The rows of a kind that has one row per group, of all groups. Blocks on the device.
@@ -242,7 +264,7 @@ impl Reader {
     /// # Errors
     /// The engine's error.
     pub fn every_row(&self, kind: RowKind) -> Result<Vec<(GroupId, Bytes)>, Error> {
-        let found = scan_all(self.engine.as_ref(), keys::meta(kind, GroupId(0), &[]), keys::kind_end(kind))?;
+        let found = scan_all(&self.engine, kind, None)?;
         found.into_iter().map(|(key, value)| Ok((keys::parse_meta(&key)?.0, value))).collect()
     }
 
@@ -251,7 +273,7 @@ impl Reader {
     /// # Errors
     /// The engine's error.
     pub fn row_at(&self, group: GroupId, kind: RowKind, suffix: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.engine.get(Table::Meta, &keys::meta(kind, group, suffix))
+        self.engine.row(group, keys::meta(kind, group, suffix))
     }
 
     /// Uncompressed bytes of a group's log; after a restart off by at most 2 MiB.
@@ -271,13 +293,34 @@ impl Reader {
     pub fn groups(&self) -> Result<Vec<GroupId>, Error> {
         let mut groups = self.tails.groups();
         for kind in [RowKind::Vote, RowKind::Purged, RowKind::Local] {
-            for (key, _) in scan_all(self.engine.as_ref(), keys::meta(kind, GroupId(0), &[]), keys::kind_end(kind))? {
+            for (key, _) in scan_all(&self.engine, kind, None)? {
                 groups.push(keys::parse_meta(&key)?.0);
             }
         }
         groups.sort_unstable();
         groups.dedup();
         Ok(groups)
+    }
+
+    /// The damage that reads have found.
+    pub fn damage(&self) -> &Damage {
+        &self.engine.damage
+    }
+
+    /// Repeats the failed reads of the engine's background work, and those in [`Self::damage`] that are due. Returns
+    /// the groups whose damage this call has confirmed. A group whose read succeeds no longer counts as damaged.
+    pub async fn recheck_damage(&self) -> Vec<GroupId> {
+        for key in self.engine.unchecked().take_suspect_keys() {
+            let _shutting_down = self.blocking(move |engine| engine.read_suspect(key)).await;
+        }
+
+        let mut confirmed = Vec::new();
+        for (group, read) in self.damage().take_due_rechecks() {
+            if self.blocking(move |engine| engine.recheck(group, &read)).await.unwrap_or(false) {
+                confirmed.push(group);
+            }
+        }
+        confirmed
     }
 
     /// Bytes in the tail cache.
@@ -300,7 +343,7 @@ impl Reader {
     /// # Errors
     /// `Io`, or `Closed` while the engine shuts down.
     pub async fn measure_disk_use(&self) -> Result<DiskUsage, Error> {
-        let usage = housekeeping(&self.engine, |engine| engine.disk_usage()).await?;
+        let usage = housekeeping(self.engine.unchecked(), |engine| engine.disk_usage()).await?;
         *self.measured_usage.lock() = usage;
         Ok(usage)
     }
@@ -319,7 +362,7 @@ impl Reader {
     /// # Errors
     /// `Io`.
     pub fn disk_free(&self) -> Result<u64, Error> {
-        self.engine.disk_free()
+        self.engine.unchecked().disk_free()
     }
 
     /// The space that is left once the engine has flushed its completed writes.
@@ -338,12 +381,12 @@ impl Reader {
     /// Runs a read on the engine's blocking pool.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
-        job: impl FnOnce(&dyn Engine) -> T + Send + 'static,
+        job: impl FnOnce(&CheckedEngine) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let (send, receive) = oneshot::channel();
         let engine = self.engine.clone();
         // The receiver is gone only if the read was cancelled.
-        self.engine.run(Box::new(move || drop(send.send(job(engine.as_ref()))))).await;
+        self.engine.unchecked().run(Box::new(move || drop(send.send(job(engine.as_ref()))))).await;
         receive.await.map_err(|_| Error::Closed(crate::Closed::new("a read panicked, or the engine is shutting down")))
     }
 }
@@ -371,11 +414,13 @@ fn read_log(engine: &dyn Engine, group: GroupId, range: Range<u64>, bytes: usize
     Ok(entries)
 }
 
-/// Every row in `from..to`, read in steps.
-fn scan_all(engine: &dyn Engine, mut from: Bytes, to: Bytes) -> Result<Vec<(Bytes, Bytes)>, Error> {
+/// Every row of a kind, of one group or of all groups, read in steps.
+fn scan_all(engine: &CheckedEngine, kind: RowKind, group: Option<GroupId>) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    let mut from = keys::meta(kind, group.unwrap_or(GroupId(0)), &[]);
+    let to = group.map_or_else(|| keys::kind_end(kind), |group| keys::meta_end(kind, group));
     let mut all = Vec::new();
     loop {
-        let step = engine.scan(Table::Meta, &from, &to, STEP, false)?;
+        let step = engine.rows(group, from, to.clone(), STEP, false)?;
         match step.last() {
             None => return Ok(all),
             Some((key, _)) => from = [key, &[0][..]].concat().into(),

@@ -402,6 +402,19 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a replica stays damaged
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="replica_damaged"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="replica_damaged"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="ReplicaDamaged", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="ReplicaDamaged", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: two replicas differ
     interval: 1m
     input_series:

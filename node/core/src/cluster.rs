@@ -15,6 +15,10 @@
 //! (`replicas`, ADRs 004 and 007). On each node, `actors::root` opens and deletes the local replicas accordingly.
 //! Rebalances and drains are also stored in the image, so a new controller leader resumes them (`operations`, ADR 008).
 //!
+//! # Damaged replicas
+//! A replica whose stored data is unreadable gives up its leadership. It is quarantined and rebuilt as soon as the
+//! other replicas can do without it (`repair`, ADR 067).
+//!
 //! # Divergent replicas
 //! Each partition chains a digest over its log, and a replica whose digest differs from its leader's is rebuilt. The
 //! controller and the coordinator shards instead checksum the bytes of their snapshot, on request and, when they are
@@ -45,6 +49,7 @@ pub mod outcome;
 mod questions;
 mod quotas;
 mod readiness;
+pub(crate) mod repair;
 mod replicas;
 mod rules;
 mod security;

@@ -14,6 +14,7 @@ mod archive;
 mod bounds;
 mod consumer;
 mod consumers;
+mod damage;
 mod disk_quotas;
 mod finding;
 mod health;

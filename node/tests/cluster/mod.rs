@@ -7,6 +7,7 @@ mod clocks;
 mod compression;
 mod console;
 mod consumers;
+mod damage;
 mod digests;
 mod disk_space;
 mod forks;

@@ -93,6 +93,7 @@ impl RaftGroups {
             },
             Call::Sleep(agreement) => answered(self.accept_sleep(&open, request.from, agreement)),
             Call::Wake => answered(Answer::Awake(String::new())),
+            Call::Term if open.published().digests().is_quarantine_pending => refuse(Refusal::Stopped),
             Call::Term => {
                 answered(Witness::of(&open).map_or(Answer::Refused(Refusal::Stopped), |it| Answer::Term(it.term)))
             }

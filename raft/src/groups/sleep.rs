@@ -114,7 +114,12 @@ impl RaftGroups {
     }
 
     /// Sends a request outside openraft. Returns `None` on an error or a timeout.
-    fn send(&self, group: &Group, to: ReplicaId, call: Call) -> impl Future<Output = Option<Answer>> + Send + use<> {
+    pub(super) fn send(
+        &self,
+        group: &Group,
+        to: ReplicaId,
+        call: Call,
+    ) -> impl Future<Output = Option<Answer>> + Send + use<> {
         let frame = Request { from: group.replica(), to, call }.to_frame(Vec::new());
         let sent = self.inner.transport.call(to.node(), Lane::Control, group.id(), frame);
         async move {

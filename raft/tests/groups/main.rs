@@ -7,6 +7,7 @@ mod controller;
 mod coordinator;
 mod cost;
 mod cursors;
+mod damage;
 mod faults;
 mod harness;
 mod membership;

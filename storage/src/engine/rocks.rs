@@ -351,6 +351,14 @@ impl Engine for RocksEngine {
         Err(gone())
     }
 
+    fn check_device(&self) -> Result<(), Error> {
+        device::check_readable(&self.path)
+    }
+
+    fn take_suspect_keys(&self) -> Vec<Vec<u8>> {
+        self.values.take_suspects()
+    }
+
     fn run(&self, job: Job) -> BoxFuture<()> {
         submit(self.jobs.as_ref(), job)
     }

@@ -3,7 +3,7 @@
 //! write-ahead log does.
 //! Never uses threads or real time: its committer is a task, and an fsync takes virtual time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{BoxFuture, DiskUsage, Engine, Op, Rows, ScanLimit, Table};
 use crate::{Committer, Error, RowKind, keys};
+
+mod read_faults;
+
+pub use read_faults::ReadError;
+use read_faults::ReadFaults;
 
 /// Bytes a simulated device has unless told otherwise.
 const CAPACITY_BYTES: u64 = 1 << 40;
@@ -65,8 +70,7 @@ struct Faults {
     forgot: bool,
     /// The shortest duration of a sync.
     sync_min: Duration,
-    /// Log rows that cannot be read: their bytes are not what was written.
-    rotten: BTreeSet<Bytes>,
+    reads: ReadFaults,
     /// Synced entries are missing from the ends of the logs.
     cut_off: bool,
     /// See [`SimDisk::set_reclaimable`].
@@ -100,6 +104,7 @@ impl SimDisk {
         let mut state = self.state.lock();
         state.generation += 1;
         state.faults.forgot = false;
+        state.faults.reads.end_transient_errors();
         Arc::new(SimEngine { disk: self.clone(), generation: state.generation })
     }
 
@@ -176,18 +181,6 @@ impl SimDisk {
     /// Restores the default capacity.
     pub fn free(&self) {
         self.state.lock().capacity = CAPACITY_BYTES;
-    }
-
-    /// Damages a random durable log entry, so that reading it fails. Returns its group and index; `None` if all logs
-    /// are empty.
-    pub fn rot(&self) -> Option<(GroupId, u64)> {
-        let mut state = self.state.lock();
-        let count = u64::try_from(state.durable.log.len()).ok().filter(|count| *count > 0)?;
-        let nth = usize::try_from(state.next_random() % count).ok()?;
-        let key = state.durable.log.keys().nth(nth)?.clone();
-        let (group, index, _) = keys::parse_log(&key).ok()?;
-        state.faults.rotten.insert(key);
-        Some((group, index))
     }
 
     /// Cuts off up to `entries` entries at the end of every log, synced or not. Returns how many are gone.
@@ -318,28 +311,6 @@ impl State {
         self.durable.batches += journal.len() as u64;
         for op in journal.into_iter().flatten() {
             self.durable.apply(&op);
-        }
-    }
-
-    /// Fails if one of these rows is damaged.
-    fn sound(&self, table: Table, keys: &[&[u8]]) -> Result<(), Error> {
-        let rotten = &self.faults.rotten;
-        match table == Table::Log && !rotten.is_empty() && keys.iter().any(|key| rotten.contains(*key)) {
-            true => Err(Error::Corrupt("a log row's checksum is wrong".into())),
-            false => Ok(()),
-        }
-    }
-
-    /// Overwriting or deleting a row clears its damage.
-    fn mend(&mut self, op: &Op) {
-        match op {
-            Op::Put { table: Table::Log, key, .. } | Op::Delete { table: Table::Log, key } => {
-                self.faults.rotten.remove(key);
-            }
-            Op::DeleteRange { table: Table::Log, from, to } => {
-                self.faults.rotten.retain(|key| key < from || key >= to);
-            }
-            _ => {}
         }
     }
 
@@ -497,7 +468,7 @@ impl Engine for SimEngine {
         }
         let ops: Vec<Op> = ops.iter().cloned().map(join_parts).collect();
         for op in &ops {
-            state.mend(op);
+            state.faults.reads.note_write(op);
             let (added, removed) = state.live.apply(op);
             state.used = state.used + added - removed;
         }
@@ -524,8 +495,8 @@ impl Engine for SimEngine {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let state = self.attached()?;
-        state.sound(table, &[key])?;
+        let mut state = self.attached()?;
+        state.faults.reads.check(table, |bad| bad[..] == *key)?;
         Ok(state.live.table(table).get(key).cloned())
     }
 
@@ -533,13 +504,18 @@ impl Engine for SimEngine {
         if from >= to {
             return Ok(Rows::new());
         }
-        let state = self.attached()?;
+        let mut state = self.attached()?;
+        let State { live, faults, .. } = &mut *state;
         let range =
-            state.live.table(table).range::<[u8], _>((std::ops::Bound::Included(from), std::ops::Bound::Excluded(to)));
+            live.table(table).range::<[u8], _>((std::ops::Bound::Included(from), std::ops::Bound::Excluded(to)));
         let rows: &mut dyn Iterator<Item = (&Bytes, &Bytes)> = if reverse { &mut range.rev() } else { &mut { range } };
         let rows = limit.take(table, rows.map(|(key, value)| (key.clone(), value.clone())));
-        state.sound(table, &rows.iter().map(|(key, _)| &key[..]).collect::<Vec<_>>())?;
+        faults.reads.check(table, |bad| rows.iter().any(|(key, _)| key == bad))?;
         Ok(rows)
+    }
+
+    fn check_device(&self) -> Result<(), Error> {
+        self.disk.state.lock().faults.reads.check_device()
     }
 
     fn run(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<()> {

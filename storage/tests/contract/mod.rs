@@ -1,5 +1,6 @@
 //! What the store promises on any engine.
 mod backlog;
 mod conformance;
+mod damage;
 mod random;
 mod store;

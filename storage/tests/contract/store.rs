@@ -508,6 +508,7 @@ async fn a_damaged_or_doubled_entry_is_an_error() {
     assert!(matches!(broken, Error::Broken { index: 3, .. }), "{broken}");
     let hole = reader.entries(GROUP, 4, 7, usize::MAX).await.unwrap_err();
     assert!(matches!(hole, Error::Broken { index: 5, .. }), "{hole}");
+    assert_eq!(reader.damage().reason(GROUP), Some(hole.to_string()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -100,6 +100,21 @@ async fn a_file_that_is_cut_under_a_running_store_is_corrupt_and_no_shorter_log(
 
     let read = reader.entries(GROUP, 1, 61, usize::MAX).await.map(|entries| entries.len());
     assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
+    assert_eq!(reader.recheck_damage().await, [GROUP]);
+}
+
+#[tokio::test]
+async fn a_directory_that_cannot_be_read_closes_the_store_and_damages_no_replica() {
+    let disk = written("values").await;
+    let (writer, reader) = start(disk.folder.path()).expect("open");
+    let values = files(disk.folder.path(), "values").pop().expect("a file of values");
+    std::fs::write(values, "").expect("cut");
+    std::fs::remove_file(disk.folder.path().join("CURRENT")).expect("remove");
+
+    let read = reader.entries(GROUP, 1, 61, usize::MAX).await.map(|entries| entries.len());
+    assert!(matches!(read, Err(Error::Closed(_))), "{read:?}");
+    assert!(writer.closed().borrow().is_some());
+    assert!(reader.damage().all().is_empty());
 }
 
 #[tokio::test]

@@ -382,6 +382,18 @@ fn a_damaged_blob_stops_the_rewrite_and_writes_resume_after_a_restart() {
     let engine = open(store);
     await_that("the reclaimer gives up", || !engine.disk_usage().expect("the usage").is_reclaiming);
     append(&engine).expect("the store accepts writes");
+    let damaged_log = GroupId(0);
+    let is_reported = |key: &Vec<u8>| key.starts_with(&damaged_log.0.to_be_bytes());
+    await_that("the damaged log is reported", || engine.take_suspect_keys().iter().any(is_reported));
+
+    // Rebuilding the replica deletes its log.
+    let from = keys::log_from(damaged_log, 0);
+    let to = keys::log_end(damaged_log);
+    engine.write(&[Op::DeleteRange { table: Table::Log, from, to }], true).expect("delete");
+    drop(engine);
+    assert!(wait_closed(store, CLOSED_WITHIN));
+    let engine = open(store);
+    await_that("the marker is removed", || !store.join("DAMAGED_BLOB").exists());
     drop(engine);
     assert!(wait_closed(store, CLOSED_WITHIN));
 }

@@ -79,6 +79,7 @@ fn folded(request: &Request, alike: &[Item]) -> Markup {
         ("node_failed", _) => "nodes have failed",
         ("node_slow", _) => "nodes are slow",
         ("node_unready", _) => "nodes are not ready",
+        ("replica_damaged", _) => "replicas are damaged",
         ("rack_holds_majority", _) => "racks are single points of failure",
         (other, _) => &format!("findings: {}", other.replace('_', " ")),
     };

@@ -211,6 +211,7 @@ impl Actor for Partition {
             }
             Message::Role => {
                 let raft = state.local.raft();
+                self.context.groups.quarantine_if_stopped_by_damage(raft.id());
                 if let Some(reason) = raft.quarantined() {
                     self.context.router.quarantine(raft.id(), reason);
                 }

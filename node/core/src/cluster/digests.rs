@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use utoipa::ToSchema;
 
 use super::Cluster;
+use super::repair::damaged_replicas;
 use crate::metrics::DifferenceLabel;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::digests::{NodeDigests, ReplicaDigests};
@@ -167,7 +168,7 @@ impl Cluster {
         }
     }
 
-    /// The digests of this node's replicas of the controller and the shards.
+    /// The digests of this node's replicas of the controller and the shards, and its damaged replicas.
     pub(crate) async fn digests_here(&self) -> NodeDigests {
         let image = self.image();
         let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
@@ -182,7 +183,7 @@ impl Cluster {
             // A digest of a large state takes a while, and the next one must not starve other tasks.
             yield_now().await;
         }
-        NodeDigests { replicas }
+        NodeDigests { replicas, damaged: damaged_replicas(self) }
     }
 
     /// The last index in the log of a group, once a quorum has confirmed that this node leads it.

@@ -6,11 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::controller::{
-    AlterReplicas, Command, Image, Partition, Placing, ReplicaChange, ReportReplicas, Terms, Wanted,
-};
+use model::controller::{Command, Image, Partition, ReportReplicas};
 use model::planted::{self, Bug};
-use model::{GroupId, NodeId, ReplicaId};
+use model::{GroupId, ReplicaId};
 use raft::{Goal, Step};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -22,9 +20,6 @@ use crate::router::LocalPartition;
 
 /// How often a running change is advanced.
 const TICK: Duration = Duration::from_millis(100);
-/// How often quarantined replicas are looked for, and how many are replaced at a time.
-const RENEW: Duration = Duration::from_secs(2);
-const RENEWED_AT_ONCE: usize = 16;
 /// A step that is not committed within this time is planned again.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
@@ -61,40 +56,6 @@ impl Cluster {
                 () = sleep(TICK), if !known.is_empty() => {}
             }
         }
-    }
-
-    /// Requests a replacement for each quarantined replica of this node, but only while all other replicas are in sync:
-    /// otherwise the quarantined data may be the last copy. Never returns.
-    pub async fn renew_replicas(self) {
-        loop {
-            sleep(RENEW).await;
-            let changes = self.renewable();
-            if changes.is_empty() {
-                continue;
-            }
-            tracing::warn!(replicas = changes.len(), "rebuilding quarantined replicas from the other replicas");
-            let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: false });
-            if let Err(error) = self.control(Permit::node(Command::Place { terms: Terms::default(), what })).await {
-                tracing::info!(%error, "cannot rebuild quarantined replicas yet");
-            }
-        }
-    }
-
-    fn renewable(&self) -> Vec<ReplicaChange> {
-        let image = self.image();
-        let me = self.node_id();
-        let router = &self.router;
-        let change = |group| {
-            let (topic, index) = image.partition_of_group(group)?;
-            let partition = topic.partition(index).filter(|partition| partition.is_on(me) && !partition.is_changing)?;
-            let others = || partition.nodes().into_iter().filter(|node| *node != me);
-            let well = |node: NodeId| router.is_alive(node) && !router.behind(group).contains(&node);
-            let replaceable = router.leader(group).node.is_some() && others().all(well);
-            let topic = topic.name.clone();
-            let revision = Some(partition.revision);
-            replaceable.then_some(ReplicaChange { topic, index, revision, to: Wanted::Renewed(me) })
-        };
-        router.all_quarantined().into_iter().filter_map(change).take(RENEWED_AT_ONCE).collect()
     }
 
     fn leads(&self, group: GroupId) -> bool {

@@ -20,7 +20,7 @@ use crate::rpc::cursors::{
     ActiveConsumer, CursorBound, CursorFigures, CursorMessage, CursorMessageState, LedLog, LogCursor, ReachedBound,
     Selection, StringsState,
 };
-use crate::rpc::digests::{NodeDigests, ReplicaDigests};
+use crate::rpc::digests::{DamagedReplica, NodeDigests, ReplicaDigests};
 use crate::rpc::limits::LimitUsage;
 use crate::rpc::migrations::LedMirrors;
 use crate::rpc::questions::{
@@ -192,6 +192,14 @@ fn oauth_issuers() {
 }
 
 #[test]
+fn damaged_replicas() {
+    check("20/damaged-replicas", |golden| {
+        let damaged = vec![DamagedReplica { group: GROUP, reason: "bad sector".to_owned(), is_quarantined: true }];
+        pin(golden, "NodeDigests", &Report(NodeDigests { replicas: Vec::new(), damaged }));
+    });
+}
+
+#[test]
 fn bound_of_strings() {
     check("18/strings-bound", |golden| pin(golden, "CursorBound", &Report(CursorBound::Strings)));
 }
@@ -224,7 +232,8 @@ fn refusals_of_groups() {
 
 fn digests() -> NodeDigests {
     let digests = vec![StateDigest { index: 256, bytes: 1 << 40, crc: u32::MAX }];
-    NodeDigests { replicas: vec![ReplicaDigests { group: GROUP, node: NodeId(2), leads: true, applied: 300, digests }] }
+    let replicas = vec![ReplicaDigests { group: GROUP, node: NodeId(2), leads: true, applied: 300, digests }];
+    NodeDigests { replicas, damaged: Vec::new() }
 }
 
 fn node_state() -> NodeState {

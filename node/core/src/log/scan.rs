@@ -140,7 +140,7 @@ impl Log {
             }
             // The log was cut while it was read.
             Err(storage::Error::Broken { .. }) if place(local, scan.want)? != scan.place => Ok(None),
-            Err(error) => Err(unreadable(local, &error)),
+            Err(error) => Err(Error::Unavailable(error.to_string())),
         }
     }
 }
@@ -246,15 +246,6 @@ fn nowhere(local: &LocalPartition, offset: i64) -> Error {
         )),
         _ => Error::OffsetNotAvailable,
     }
-}
-
-/// Quarantines a replica with a corrupt entry: no client could read past it here, and the other replicas have the
-/// entry.
-fn unreadable(local: &LocalPartition, error: &storage::Error) -> Error {
-    if let storage::Error::Corrupt(what) = error {
-        local.raft().quarantine(&format!("its log cannot be read: {what}"));
-    }
-    Error::Unavailable(error.to_string())
 }
 
 #[cfg(test)]

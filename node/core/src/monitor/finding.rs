@@ -38,6 +38,8 @@ pub enum Finding {
     Fork { reason: String },
     /// Two replicas of the controller or of a coordinator shard differ.
     ReplicasDiffer { difference: Difference },
+    /// A replica has unreadable or inconsistent data. `reason` names the replica and the error.
+    ReplicaDamaged { node: u32, reason: String, advice: String },
     /// The responding node cannot reach a controller quorum. `missing` lists the unreachable voters.
     NoMajority { missing: Vec<u32> },
     /// The controller has no leader.
@@ -148,9 +150,10 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 35] = [
+pub(super) const MEASURED: [FindingKind; 36] = [
     problem("fork"),
     problem("replicas_differ"),
+    problem("replica_damaged"),
     problem("no_majority"),
     problem("no_controller"),
     problem("leaderless"),
@@ -186,6 +189,9 @@ pub(super) const MEASURED: [FindingKind; 35] = [
     warning("issuer_unreachable"),
 ];
 
+const LENIENT_RULES: &str =
+    "authorization is enabled but not strict: a vhost permission without an ACL gives access to Redis and NATS streams";
+
 const fn problem(name: &'static str) -> FindingKind {
     FindingKind { name, severity: Severity::Problem }
 }
@@ -214,6 +220,7 @@ impl Finding {
         match self {
             Self::Fork { .. } => problem("fork"),
             Self::ReplicasDiffer { .. } => problem("replicas_differ"),
+            Self::ReplicaDamaged { .. } => problem("replica_damaged"),
             Self::NoMajority { .. } => problem("no_majority"),
             Self::NoController => problem("no_controller"),
             Self::Leaderless { .. } => problem("leaderless"),
@@ -271,6 +278,7 @@ impl Finding {
     pub fn node(&self) -> Option<u32> {
         match self {
             Self::DiskLow { node, .. }
+            | Self::ReplicaDamaged { node, .. }
             | Self::NodeDown { node }
             | Self::NodeFailed { node, .. }
             | Self::NodeSlow { node, .. }
@@ -293,6 +301,7 @@ impl Finding {
         match self {
             Self::Fork { reason } | Self::IssuersDiffer { reason } | Self::CopyWaiting { reason, .. } => reason.clone(),
             Self::ReplicasDiffer { difference } => difference.to_string(),
+            Self::ReplicaDamaged { node, reason, .. } => format!("node {node} has a damaged replica of {reason}"),
             Self::NoMajority { missing } => {
                 let missing: Vec<String> = missing.iter().map(|node| format!("node {node}")).collect();
                 format!("the controller quorum is lost: {} cannot be reached", missing.join(" and "))
@@ -347,11 +356,7 @@ impl Finding {
             Self::DiskQuotaLow { entity, percent } => format!("{entity} uses {percent}% of its disk quota"),
             Self::LimitNear { usage } => usage.message.clone(),
             Self::LongTransaction { held } => held.to_string(),
-            Self::LenientRules => {
-                "authorization is enabled but not strict: a vhost permission without an ACL gives access to Redis and \
-                 NATS streams"
-                    .to_owned()
-            }
+            Self::LenientRules => LENIENT_RULES.to_owned(),
             Self::MigrationStopped { notice }
             | Self::MigrationUnattended { notice }
             | Self::MigrationWritesRefused { notice }
@@ -377,7 +382,9 @@ impl Finding {
             Self::NoMajority { .. } => "Start the unreachable nodes, or fix the network. Until then, most writes fail.",
             Self::NoController => "Nothing can be created or deleted until a majority of the nodes elects a leader.",
             Self::Leaderless { pinning_groups, .. } => return leaderless_advice(pinning_groups),
-            Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } => advice,
+            Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } | Self::ReplicaDamaged { advice, .. } => {
+                advice
+            }
             Self::NodeDown { .. } => "Start the node, or check the network. The node catches up automatically.",
             Self::NodeFailed { fault, .. } | Self::NodeSlow { fault, .. } => fault_advice(*fault),
             Self::LinkCut { .. } => "Check the network between their peer ports, including firewalls and the MTU.",

@@ -14,16 +14,18 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Monitor;
 use super::archive::archive_findings;
+use super::damage::damage_findings;
 use super::disk_quotas::{disk_quota_findings, show_disk_quotas};
 use super::finding::{Finding, MEASURED, Severity};
 use super::issuers::{issuer_findings, unreachable_issuers};
 use super::migrations::{migration_findings, show_migrations};
 use super::racks::rack_findings;
+use crate::cluster::repair::damaged_replicas;
 use crate::cluster::{NodeFault, NodeReport};
 use crate::config::units::rounded_bytes;
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
-use crate::rpc::requests::{DiskContents, Duplicates, Security, Sizes};
+use crate::rpc::requests::{Digests, DiskContents, Duplicates, Security, Sizes};
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);
@@ -39,14 +41,16 @@ impl Monitor {
     }
 
     pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
-        let (nodes, mut reported, low_disks, limits, mut leaderless, migrations) = tokio::join!(
+        let (nodes, mut reported, damaged, low_disks, limits, mut leaderless, migrations) = tokio::join!(
             self.cluster.nodes_with_state(),
             Box::pin(self.reported_findings()),
+            Box::pin(self.damage_of_all_nodes()),
             self.low_disks(),
             Box::pin(self.limit_findings()),
             self.leaderless_after_elections(),
             Box::pin(migration_findings(self))
         );
+        reported.extend(damaged);
         reported.extend(low_disks);
         reported.extend(limits);
         reported.extend(migrations);
@@ -75,6 +79,12 @@ impl Monitor {
         let bounds = reached.into_iter().map(Finding::of_bound);
         let long = long.unwrap_or_default().into_iter().map(|held| Finding::LongTransaction { held });
         faults.chain(issuers).chain(bounds).chain(long).chain(duplicates).chain(archive_findings(&archive)).collect()
+    }
+
+    async fn damage_of_all_nodes(&self) -> Vec<Finding> {
+        let reports = self.ask_each(Digests {}).await;
+        let image = self.image();
+        reports.into_iter().flat_map(|(node, report)| damage_findings(&image, node, report.damaged)).collect()
     }
 
     async fn low_disks(&self) -> Vec<Finding> {
@@ -120,6 +130,7 @@ impl Monitor {
         let mut reported: Vec<_> = reached.into_iter().map(Finding::of_bound).collect();
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         reported.extend(archive_findings(&archive));
+        reported.extend(damage_findings(&self.image(), self.node_id(), damaged_replicas(self)));
         reported.extend(self.show_limits());
         reported.extend(show_migrations(self));
         reported.extend(unreachable_issuers(self.node_id(), &self.cluster.access().tokens().reports()));

@@ -9,6 +9,7 @@ impl Finding {
         reference(match self {
             Self::Fork { .. } => "#data-directories-have-forked",
             Self::ReplicasDiffer { .. } => "#replicas-differ",
+            Self::ReplicaDamaged { .. } => "#a-corrupt-replica-is-quarantined",
             Self::NoMajority { .. } | Self::NoController => "#quorum-is-lost-a-majority-of-nodes-is-down",
             Self::Leaderless { .. } => "#offline-partitions-have-no-leader",
             Self::DiskLow { .. } | Self::CopyWaiting { .. } => "#a-disk-is-full",

@@ -73,7 +73,7 @@ pub enum Question {
     /// Asked from storage level 3 on.
     ConsumerGroup(String),
     Tools(tools::Request),
-    /// The digests of the receiver's replicas of the controller and the coordinator shards.
+    /// The digests of the receiver's replicas of the controller and the coordinator shards, and its damaged replicas.
     Digests,
     /// The end of the log of a group that the receiver leads, once a quorum has confirmed that it does.
     LastIndex(GroupId),

@@ -14,6 +14,7 @@ use super::parts::Parts;
 use crate::access::keep_tokens;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::judge::Judge;
+use crate::cluster::repair::Repairer;
 use crate::config::OnFailure;
 use crate::peer::directory::Registry;
 use crate::peer::listener::{self, Server};
@@ -50,7 +51,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_members()));
     running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
     running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
-    running.spawn(tasks.endless("replica renewal", cluster.clone().renew_replicas()));
+    running.spawn(tasks.endless("replica repair", Repairer::new(cluster.clone(), context.groups.clone()).run()));
     running.spawn(tasks.endless("replica comparison", cluster.clone().compare_replicas()));
     running.spawn(tasks.endless("leader balance", cluster.clone().keep_leaders()));
     running.spawn(tasks.endless("exclusive queues", queues.clone().keep_owners()));

@@ -1,8 +1,8 @@
-//! Creates and lists the store's directory, and probes its device for free space, direct I/O and read-ahead.
+//! Creates and lists the store's directory, and probes its device for errors, free space, direct I/O and read-ahead.
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use crate::Error;
@@ -63,6 +63,16 @@ pub(super) fn bytes_except(path: &Path, suffixes: &[&str]) -> Result<u64, Error>
         }
     }
     Ok(bytes)
+}
+
+/// Reads RocksDB's small file `CURRENT` from the device.
+pub(super) fn check_readable(path: &Path) -> Result<(), Error> {
+    let path = path.join("CURRENT");
+    let file = File::open(&path).map_err(|error| failed(&path, &error))?;
+    // The page cache would hide a failed device.
+    let _only_a_hint = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    let mut first_byte = [0];
+    file.read_exact_at(&mut first_byte, 0).map_err(|error| failed(&path, &error))
 }
 
 fn failed(path: &Path, error: &io::Error) -> Error {

@@ -6,7 +6,8 @@
 //! much garbage remains, the reclaimer rewrites files in steps that fit into the free space.
 //!
 //! The reclaimer runs on its own thread until the engine is dropped. It stores no progress, but finds unfinished work
-//! again after a start. A failure only delays the return of space.
+//! again after a start. A failure delays the return of space. If a log entry was unreadable, the reclaimer also reports
+//! its key, so that the replica is repaired.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,9 +27,11 @@ use super::{RocksOptions, device};
 use crate::{Error, Table};
 
 mod blobs;
+mod scrub;
 mod tables;
 
 use blobs::BlobRewriter;
+use scrub::Scrubber;
 use tables::{Compactor, DeletedRanges};
 
 /// How often the reclaimer checks the disk, and how long one kind of work may run before the next gets its turn.
@@ -91,6 +94,7 @@ impl Reclaimer {
             blobs: BlobRewriter::new(db.clone(), path),
             sweeper: Sweeper::new(db.clone(), values.clone()),
             rewriter: Rewriter::new(db.clone(), values.clone()),
+            scrubber: Scrubber::new(db.clone(), values.clone(), path),
             pass_work: Duration::ZERO,
             scarce_at: None,
             failed_at: None,
@@ -134,6 +138,7 @@ struct Worker {
     blobs: BlobRewriter,
     sweeper: Sweeper,
     rewriter: Rewriter,
+    scrubber: Scrubber,
     /// The time spent on the current or last pass.
     pass_work: Duration,
     /// When space was last scarce.
@@ -165,6 +170,7 @@ impl Worker {
             self.compactor.retry();
             self.sweeper.retry();
             self.rewriter.retry();
+            self.scrubber.retry();
         }
         self.begin_pass();
 
@@ -181,6 +187,10 @@ impl Worker {
         // A plan waits for the end of the sweep, which tells how much garbage each file has.
         if self.rewriter.has_plan() || !self.sweeper.has_work() {
             has_more |= self.repeat(|worker, space| worker.rewriter.rewrite_next(space));
+        }
+        // The scrubber does not see deleted entries, but a rewrite of blob files reads them until they are compacted.
+        if !self.compactor.has_work() {
+            has_more |= self.repeat(|worker, _| worker.scrubber.scrub_next());
         }
 
         let blobs = self.blobs.usage();

@@ -87,6 +87,8 @@ pub(super) struct ValueLog {
     head: Mutex<Appender>,
     tallies: Mutex<Tallies>,
     open: Mutex<BTreeMap<u64, Arc<File>>>,
+    /// The log keys at which the reclaimer has failed to read.
+    suspects: Mutex<BTreeSet<Vec<u8>>>,
     ends: AtomicBool,
 }
 
@@ -143,6 +145,7 @@ impl ValueLog {
             head: Mutex::default(),
             tallies: Mutex::new(Tallies::new(newest_before)),
             open: Mutex::default(),
+            suspects: Mutex::default(),
             ends: AtomicBool::default(),
         })
     }
@@ -154,6 +157,16 @@ impl ValueLog {
 
     fn is_ending(&self) -> bool {
         self.ends.load(Ordering::Relaxed)
+    }
+
+    /// Records that the reclaimer has failed to read the log entry at `key`, or the next one.
+    pub(super) fn note_suspect(&self, key: &[u8]) {
+        self.suspects.lock().insert(key.to_vec());
+    }
+
+    /// See [`crate::Engine::take_suspect_keys`].
+    pub(super) fn take_suspects(&self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut *self.suspects.lock()).into_iter().collect()
     }
 
     /// Locks the head. Hold the lock while writing to the log table, so that a rewrite cannot bring back a deleted

@@ -14,8 +14,9 @@ use super::super::space::{Space, Usage};
 use crate::Error;
 
 const SUFFIX: &str = ".blob";
-/// RocksDB stops all writes when a run reads a damaged blob. This file prevents the same failure after each restart.
-const DAMAGE_MARKER: &str = "DAMAGED_BLOB";
+/// RocksDB stops all writes when a run reads a damaged blob. This file prevents the same failure after each restart,
+/// until `scrub` finds all entries readable.
+pub(super) const DAMAGE_MARKER: &str = "DAMAGED_BLOB";
 /// With ample space, this many windows cover all files. Each window rewrites every table that points into it, so
 /// small windows are expensive.
 const WINDOWS: u64 = 16;
@@ -79,8 +80,9 @@ impl BlobRewriter {
         // Only a write tells what kind of error has stopped RocksDB.
         if self.is_advancing()
             && background_errors(&self.db) > 0
-            && let Err(Error::Corrupt(text)) = try_write(&self.db, WriteBatch::default())
-            && let Err(error) = std::fs::write(self.path.join(DAMAGE_MARKER), text)
+            && let Err(failure) = try_write(&self.db, WriteBatch::default())
+            && failure.suggests_damage()
+            && let Err(error) = std::fs::write(self.path.join(DAMAGE_MARKER), failure.to_string())
         {
             tracing::warn!(%error, "cannot record that a blob file is damaged");
         }
@@ -101,7 +103,8 @@ impl BlobRewriter {
 
         let marker = self.path.join(DAMAGE_MARKER);
         if marker.exists() {
-            return Err(Error::Corrupt(format!("a blob file is damaged ({}): replace this node", marker.display())));
+            let marker = marker.display();
+            return Err(Error::Corrupt(format!("a blob file is damaged ({marker}), and its replicas must be rebuilt")));
         }
 
         let numbers = file_numbers(&self.path, SUFFIX)?;

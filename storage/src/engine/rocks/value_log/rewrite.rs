@@ -138,9 +138,10 @@ impl Rewriter {
     fn move_some(&mut self, number: u64, live: &[KeyedPointer]) -> Result<usize, Error> {
         let mut values = Vec::new();
         let mut bytes = 0;
-        for (_, pointer) in live {
+        for (key, pointer) in live {
             let missing = || Error::Corrupt(format!("{} is missing", self.log.path(number).display()));
-            values.push(self.log.read(pointer)?.ok_or_else(missing)?);
+            let value = self.log.read(pointer).and_then(|value| value.ok_or_else(missing));
+            values.push(value.inspect_err(|_| self.log.note_suspect(key))?);
             bytes += u64::from(pointer.bytes);
             if bytes >= self.log.file_bytes / WRITES_PER_FILE {
                 break;

@@ -117,7 +117,7 @@ impl Sweeper {
     /// Checks all extents of a log, because a rewrite puts the oldest values into the newest files.
     fn sweep_log(&mut self, owner: &[u8]) -> Result<(), Error> {
         let sealed = self.log.tallies.lock().sealed();
-        let first = first_key(&self.db, LOG, owner, &owner_end(owner))?;
+        let first = first_key(&self.db, LOG, owner, &owner_end(owner)).inspect_err(|_| self.log.note_suspect(owner))?;
 
         let mut verified = 0;
         for row in extents::scan(&self.db, owner, owner)?.take_while(|_| !self.log.is_ending()) {
@@ -153,11 +153,19 @@ pub(super) fn pointers<'a>(
     number: u64,
     extent: &Extent,
 ) -> Result<impl Iterator<Item = Result<KeyedPointer, Error>> + use<'a>, Error> {
+    let mut position = extent.first.clone();
     Ok(rows(db, LOG, &extent.first, &extent.last)?.filter_map(move |row| match row {
         // A scan that simply ended here would make a live extent look dead.
         _ if log.is_ending() => Some(Err(Error::Closed(Closed::new("the store is closing")))),
-        Ok((key, stored)) => Some(Ok((key, Pointer::parse(&stored).filter(|pointer| pointer.file == number)?))),
-        Err(error) => Some(Err(error)),
+        Ok((key, stored)) => {
+            position.clear();
+            position.extend_from_slice(&key);
+            Some(Ok((key, Pointer::parse(&stored).filter(|pointer| pointer.file == number)?)))
+        }
+        Err(error) => {
+            log.note_suspect(&position);
+            Some(Err(error))
+        }
     }))
 }
 

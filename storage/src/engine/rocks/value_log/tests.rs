@@ -151,6 +151,7 @@ fn an_unreadable_file_stays_and_does_not_stop_the_rewrite_of_others() {
     let mut rewriter = Rewriter::new(engine.db.clone(), engine.values.clone());
     assert_eq!((0..5).filter(|_| rewriter.rewrite_next(SCARCE).is_err()).count(), 1);
     assert_eq!(files(&engine), [1, 3, 4]);
+    assert_eq!(engine.take_suspect_keys(), [keys::log(GroupId(2), 0, 1).to_vec()]);
 
     std::fs::write(engine.values.path(1), intact).unwrap();
     rewriter.retry();
@@ -191,6 +192,21 @@ fn values_stay_readable_while_they_are_moved_and_deleted_ones_stay_deleted() {
         assert!(upto > 3, "no read ran during the move");
     });
     assert_eq!(files(&engine)[..2], [3, 4]);
+    close(folder, engine);
+}
+
+#[tokio::test]
+async fn damage_that_only_the_rewriter_reads_is_reported() {
+    let (folder, engine) = store();
+    let (writer, reader) = crate::open(engine.clone(), crate::Options::default()).unwrap();
+    purge(&engine, 1, 2_999);
+    sweep(&engine);
+    std::fs::write(engine.values.path(2), "damaged").unwrap();
+
+    let mut rewriter = Rewriter::new(engine.db.clone(), engine.values.clone());
+    assert_eq!((0..5).filter(|_| rewriter.rewrite_next(SCARCE).is_err()).count(), 1);
+    assert_eq!(reader.recheck_damage().await, [GroupId(2)]);
+    drop((writer, reader));
     close(folder, engine);
 }
 
