@@ -24,6 +24,7 @@ pub mod partitions;
 mod placement;
 pub mod producer_ids;
 pub mod quotas;
+pub mod recovery;
 pub mod replicas;
 pub mod retired;
 pub mod sections;

@@ -10,8 +10,8 @@ pub mod run;
 pub use node_cli::{bench, client};
 pub use node_core::{
     access, actors, archive, backup, base, cluster, config, delivery, delivery as cursors, groups, keys, listening,
-    log, message, metrics, mirrors, monitor, peer, queues, rooms, router, rpc, seams, shares, subjects, tasks,
-    telemetry,
+    log, message, metrics, mirrors, monitor, peer, queues, recovery, rooms, router, rpc, seams, shares, subjects,
+    tasks, telemetry,
 };
 pub use run::{Addresses, DOORS, Error, Node, run};
 pub use {

@@ -13,4 +13,5 @@ pub use frame::Frame;
 pub use progress::Progress;
 pub use replay::{AppliedCopy, Replay};
 pub use restore::Restore;
+pub(crate) use restore::new_log_start;
 pub use trim::without_deleted;

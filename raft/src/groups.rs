@@ -5,6 +5,7 @@ mod damage;
 mod requests;
 mod resign;
 mod restart;
+mod rewrite;
 mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,7 +127,7 @@ impl RaftGroups {
     ///
     /// # Errors
     /// `AlreadyOpen`; `Superseded` when this node had a later replica; `Quarantined` when the stored data is
-    /// inconsistent; `Stopped` when storage has failed.
+    /// inconsistent; `Stopped` when storage has failed, or a recovery has frozen the controller.
     pub fn open(
         &self,
         group: GroupId,
@@ -138,6 +139,7 @@ impl RaftGroups {
             let mut reservation = self.reserve(group)?;
             self.settled(group).await?;
             let Inner { options, writer, reader, .. } = &*self.inner;
+            rewrite::check_not_frozen(reader, group)?;
             owner::claim(writer, reader, group, replica).await?;
             let quarantined = |error: io::Error| match error.kind() {
                 io::ErrorKind::InvalidData => Error::Quarantined { group, reason: error.to_string() },

@@ -5,9 +5,9 @@
 use model::{GroupId, ReplicaId};
 use storage::{Reader, Row, RowKind, Writer, codec};
 
-use crate::Error;
 use crate::log_store::{awaited, failed, unwatched};
 use crate::types::{SMALL_BYTES_MAX, invalid};
+use crate::{Error, recovery_record};
 
 /// Decodes the replica id in a [`storage::RowKind::Local`] row. The simulation inspects disks with it.
 ///
@@ -44,8 +44,11 @@ async fn wipe(writer: &Writer, reader: &Reader, group: GroupId) -> Result<(), Er
     Ok(())
 }
 
-/// Destroys the group's data, unless it belongs to a later replica than `replica`.
+/// Destroys the group's data, unless it belongs to a later replica than `replica`, or a recovery has kept it.
 pub(crate) async fn destroy(writer: &Writer, reader: &Reader, group: GroupId, replica: ReplicaId) -> Result<(), Error> {
+    if recovery_record::read(reader).map_err(stopped(group))?.unknown.contains(&group) {
+        return Ok(());
+    }
     match read(reader, group).map_err(stopped(group))? {
         Some(owner) if owner.revision() > replica.revision() => Ok(()),
         Some(_) | None => wipe(writer, reader, group).await,

@@ -25,9 +25,9 @@ const HEAD: Bytes = Bytes::new();
 const DATA: Bytes = Bytes::from_static(b"data");
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
-    last: Option<Position>,
-    members: SetMembers,
+pub(crate) struct Head {
+    pub(crate) last: Option<Position>,
+    pub(crate) members: SetMembers,
 }
 
 /// Where one group keeps its snapshot.
@@ -40,33 +40,28 @@ pub(crate) struct Snapshots {
     pub(crate) _writes: watch::Sender<()>,
 }
 
-impl Snapshots {
-    /// The rows of a snapshot.
-    pub(crate) fn rows(&self, meta: &SnapshotMeta, data: Bytes) -> Vec<Row> {
-        let head = Head {
-            last: meta.last_log_id.as_ref().map(Position::from),
-            members: SetMembers::from(&meta.last_membership),
-        };
-        let row = |suffix, value| Row { group: self.group, kind: RowKind::Snapshot, suffix, value: Some(value) };
-        vec![row(HEAD, codec::encode(&head)), row(DATA, data)]
-    }
+/// The rows of a snapshot.
+pub(crate) fn rows(group: GroupId, meta: &SnapshotMeta, data: Bytes) -> Vec<Row> {
+    let head =
+        Head { last: meta.last_log_id.as_ref().map(Position::from), members: SetMembers::from(&meta.last_membership) };
+    let row = |suffix, value| Row { group, kind: RowKind::Snapshot, suffix, value: Some(value) };
+    vec![row(HEAD, codec::encode(&head)), row(DATA, data)]
+}
 
-    /// The last snapshot. May block on the device.
-    pub(crate) fn read(&self) -> io::Result<Option<Snapshot>> {
-        let row =
-            |suffix: &[u8]| self.reader.row_at(self.group, RowKind::Snapshot, suffix).map_err(|error| failed(&error));
-        let (head, data) = loop {
-            let Some(head) = row(&HEAD)? else { return Ok(None) };
-            let data = row(&DATA)?.ok_or_else(|| invalid("snapshot", "no data"))?;
-            // A newer snapshot may have been written between the two reads.
-            if row(&HEAD)?.as_ref() == Some(&head) {
-                break (head, data);
-            }
-        };
-        let head: Head = codec::decode(&head, SMALL_BYTES_MAX).map_err(|error| invalid("snapshot head", error))?;
-        let meta = snapshot_meta(head.last, &head.members)?;
-        Ok(Some(Snapshot { meta, snapshot: data }))
-    }
+/// The last snapshot. May block on the device.
+pub(crate) fn read(reader: &Reader, group: GroupId) -> io::Result<Option<Snapshot>> {
+    let row = |suffix: &[u8]| reader.row_at(group, RowKind::Snapshot, suffix).map_err(|error| failed(&error));
+    let (head, data) = loop {
+        let Some(head) = row(&HEAD)? else { return Ok(None) };
+        let data = row(&DATA)?.ok_or_else(|| invalid("snapshot", "no data"))?;
+        // A newer snapshot may have been written between the two reads.
+        if row(&HEAD)?.as_ref() == Some(&head) {
+            break (head, data);
+        }
+    };
+    let head: Head = codec::decode(&head, SMALL_BYTES_MAX).map_err(|error| invalid("snapshot head", error))?;
+    let meta = snapshot_meta(head.last, &head.members)?;
+    Ok(Some(Snapshot { meta, snapshot: data }))
 }
 
 /// What a snapshot is made of.
@@ -91,7 +86,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let Snapshots { group, writer, reader, .. } = &self.snapshots;
         let (done, wait) = awaited();
         let rows = match &self.source {
-            Source::New(meta, data) => self.snapshots.rows(meta, data.clone()),
+            Source::New(meta, data) => rows(*group, meta, data.clone()),
             // The checkpoint's rows were submitted earlier, with a sync. An empty put waits for them.
             Source::Checkpoint { .. } => Vec::new(),
         };

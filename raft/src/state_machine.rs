@@ -315,8 +315,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 checkpoint::read(&self.snapshots.reader, self.group, index, covered).map(Some)
             }
             None => {
-                let snapshot =
-                    self.snapshots.read().or_else(|error| self.snapshot_in_memory().map(Some).ok_or(error))?;
+                let stored = crate::snapshot::read(&self.snapshots.reader, self.group);
+                let snapshot = stored.or_else(|error| self.snapshot_in_memory().map(Some).ok_or(error))?;
                 if let Some(bytes) =
                     snapshot.as_ref().map(|one| one.snapshot.len()).filter(|len| *len > SNAPSHOT_BYTES_MAX)
                 {
@@ -340,7 +340,7 @@ impl StateMachine {
     }
 
     async fn install_whole(&self, kind: Kind, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<State> {
-        let mut rows = self.snapshots.rows(meta, snapshot.clone());
+        let mut rows = crate::snapshot::rows(self.group, meta, snapshot.clone());
         let machine = Machine::decode_whole(kind, &snapshot)?;
         let (done, wait) = awaited();
         let log_end = self.snapshots.reader.last(self.group).map_err(|error| failed(&error))?;

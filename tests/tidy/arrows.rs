@@ -57,13 +57,14 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("shares", &["base", "access", "log", "cluster", "groups", "delivery", "queues"]),
     ("backup", &["rpc", "peer", "base", "access", "cluster"]),
     ("archive", &["rpc", "peer", "base", "access", "cluster", "backup"]),
+    ("recovery", &["router", "rpc", "peer", "base", "access", "groups"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
     ("monitor", &["rpc", "peer", "base", "access", "cluster", "groups", "delivery", "queues", "archive"]),
     (
         "rooms",
         &[
             "base", "access", "log", "cluster", "groups", "queues", "keys", "subjects", "shares", "backup", "archive",
-            "monitor",
+            "monitor", "recovery",
         ],
     ),
     ("manifest", &["base", "access", "cluster", "delivery", "queues", "subjects", "rooms"]),
@@ -91,6 +92,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "rooms",
             "manifest",
             "migrations",
+            "recovery",
         ],
     ),
     ("console", &["message", "base", "access", "log", "cluster", "groups", "delivery", "queues", "monitor", "rooms"]),
@@ -115,6 +117,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "bench",
             "manifest",
             "migrations",
+            "recovery",
         ],
     ),
 ];

@@ -10,7 +10,7 @@ const METHODS_MAX: usize = 60;
 
 /// The types above the limit, with their exact counts. A count may only fall: new behavior belongs in a new type.
 const LARGE_TYPES: &[(&str, usize)] = &[
-    ("core::access::Access", 71),
+    ("core::access::Access", 70),
     ("core::cluster::Cluster", 156),
     ("core::groups::Groups", 96),
     ("core::groups::coordinator::Coordinator", 73),

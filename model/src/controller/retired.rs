@@ -38,6 +38,11 @@ impl Retirements {
         self.known.iter().any(|retired| (retired.node, retired.store) == (node, store))
     }
 
+    /// Whether a node with this id was removed.
+    pub(super) fn has_node(&self, node: NodeId) -> bool {
+        self.known.iter().any(|retired| retired.node == node)
+    }
+
     /// The incarnation of a node that registers under this id, which no registered node has.
     pub(super) fn next_incarnation(&self, node: NodeId) -> u32 {
         let known = self.known.iter().filter(|retired| retired.node == node).map(|retired| retired.incarnation);

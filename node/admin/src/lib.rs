@@ -31,6 +31,7 @@ mod queue_cursor;
 mod queues;
 mod quotas;
 mod records;
+mod recovery;
 mod restores;
 mod routes;
 mod security;

@@ -10,6 +10,7 @@ use model::controller::security::Role;
 use node_core::access::{AccessKind, RequiredAccess};
 use node_core::manifest::{APPLY_ACCESS, EXPORT_ACCESS};
 use node_core::migrations::{MIGRATE_ACCESS, STEPS_BYTES_MAX};
+use node_core::recovery::RECOVER_ACCESS;
 use node_core::rooms::Rooms;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -18,7 +19,7 @@ use utoipa_axum::routes;
 use super::guard::{self, Guard};
 use super::problem::Problem;
 use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
-use super::{archive, connections, manifest, migrations, quotas, tokens};
+use super::{archive, connections, manifest, migrations, quotas, recovery, tokens};
 use super::{
     named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
     transactions, users,
@@ -70,7 +71,7 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
         .with_state(rooms)
 }
 
-fn groups() -> [(RequiredAccess, Group); 11] {
+fn groups() -> [(RequiredAccess, Group); 12] {
     [
         (RequiredAccess::VIEW, viewing()),
         (RequiredAccess::READ_MESSAGES, reading_messages()),
@@ -81,6 +82,7 @@ fn groups() -> [(RequiredAccess, Group); 11] {
         (MIGRATE_ACCESS, migrating()),
         (APPLY_ACCESS, Group::new().routes(routes!(manifest::apply))),
         (EXPORT_ACCESS, Group::new().routes(routes!(manifest::export))),
+        (RECOVER_ACCESS, Group::new().routes(routes!(recovery::recover))),
         (RequiredAccess::SEE_SECURITY, seeing_security()),
         (RequiredAccess::ADMINISTER, administering()),
     ]

@@ -1,9 +1,10 @@
-//! `flotilla cluster info|health|can-stop|config|features|streams`: one answer about all nodes.
+//! `flotilla cluster info|health|can-stop|config|features|streams|recover`: one answer about all nodes.
 
 mod can_stop;
 mod config;
 mod features;
 mod health;
+mod recover;
 mod streams;
 
 use std::process::ExitCode;
@@ -53,6 +54,12 @@ pub enum Verb {
         /// New state. If omitted, the current state is shown
         state: Option<streams::State>,
     },
+    /// Repair the cluster after nodes are lost for good, even without a majority. This can lose acknowledged writes.
+    /// Without --yes, print the plan and change nothing
+    #[command(
+        after_help = "Examples:\n  flotilla cluster recover --lost 4,5\n  flotilla cluster recover --lost 4,5 --yes"
+    )]
+    Recover(recover::Options),
 }
 
 pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<ExitCode> {
@@ -62,6 +69,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
         Verb::Features { verb } => features::run(address, verb, format).await,
         Verb::Streams { state } => streams::run(address, state, format).await,
         Verb::CanStop(options) => can_stop::run(address, &options, format).await,
+        Verb::Recover(options) => recover::run(address, &options, format).await,
         Verb::Health { wait, timeout } => {
             health::run(address, if wait { timeout } else { Duration::ZERO }, format).await
         }

@@ -105,7 +105,7 @@ enum Command {
     Cursor(cursor::Options),
     /// Kafka transactions: ls, describe, abort
     Transaction(Noun<transaction::Verb>),
-    /// Cluster status and settings: info, health, can-stop, config, features, streams
+    /// Cluster status and settings: info, health, can-stop, config, features, streams, recover
     Cluster(Noun<cluster::Verb>),
     /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
     Node(Noun<node::Verb>),

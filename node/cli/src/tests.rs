@@ -41,6 +41,7 @@ fn every_documented_command_parses() {
         "leader transfer orders 3 --to 2",
         "leader transfer orders 3 -o json",
         "cluster can-stop 2",
+        "cluster recover --lost 4,5 --yes --allow-empty",
         "node drain 2 --dry-run",
         "group rebalance readers --dry-run",
         "queue ls -o json",

@@ -15,6 +15,7 @@ mod pace;
 mod pattern;
 mod policies;
 mod shared_bytes;
+mod suspension;
 pub mod trace;
 
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub(crate) use pace::Pace;
 pub use pattern::{Pattern, PatternError};
 pub use policies::{Policies, SPARED_BY_POLICY};
 pub use shared_bytes::{SharedBytes, SharedPool};
+pub(crate) use suspension::SuspensionGuard;
+pub use suspension::{SuspensionRequest, Suspensions};
 
 /// Whether this node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@ mod mirrors;
 mod progress;
 mod questions;
 mod queues;
+mod recovery;
 mod streams;
 mod subjects;
 mod tools;

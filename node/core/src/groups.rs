@@ -48,6 +48,7 @@ pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::{CoordinatedGroups, ShownGroup};
 pub use reset::{NotChanged, OffsetMove, Reset, ensure_no_members};
 pub use share_members::{ShareGroupError, ShareHeartbeat};
+pub(crate) use transactions::end_forgotten_transactions;
 pub use transactions::{InitProducer, NotAborted, ProducerCall, TransactionError, TransactionalProduce};
 
 /// How long creating the shards and finding their leaders may take before the client gets a retriable error.

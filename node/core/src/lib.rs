@@ -28,6 +28,7 @@ pub mod migrations;
 pub mod monitor;
 pub mod peer;
 pub mod queues;
+pub mod recovery;
 pub mod rooms;
 pub mod router;
 pub mod rpc;

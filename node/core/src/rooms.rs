@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::access::Access;
 use crate::archive::Archiver;
 use crate::backup::Backups;
-use crate::base::Base;
+use crate::base::{Base, Context};
 use crate::cluster::Cluster;
 use crate::config::ArchiveConfig;
 use crate::groups::Groups;
@@ -14,6 +14,7 @@ use crate::keys::Keys;
 use crate::log::Log;
 use crate::monitor::Monitor;
 use crate::queues::Queues;
+use crate::recovery::Recovery;
 use crate::seams::EngineFactory;
 use crate::shares::Shares;
 use crate::subjects::Subjects;
@@ -32,6 +33,7 @@ pub struct Rooms {
     pub monitor: Monitor,
     pub subjects: Subjects,
     pub shares: Shares,
+    pub recovery: Recovery,
 }
 
 impl Rooms {
@@ -42,6 +44,7 @@ impl Rooms {
 
     pub(crate) fn new(
         base: Arc<Base>,
+        context: &Arc<Context>,
         access: Access,
         archive: ArchiveConfig,
         scrub_interval: Option<Duration>,
@@ -57,7 +60,8 @@ impl Rooms {
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone(), archiver.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
         let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
-        Self { access, log, groups, queues, keys, cluster, backups, archiver, monitor, subjects, shares }
+        let recovery = Recovery::new(access.clone(), groups.clone(), Arc::downgrade(context));
+        Self { access, log, groups, queues, keys, cluster, backups, archiver, monitor, subjects, shares, recovery }
     }
 }
 

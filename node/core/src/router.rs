@@ -170,6 +170,7 @@ impl Router {
 
     /// Sets the controller's replica when it starts, and clears it when it stops.
     pub fn set_controller(&self, group: Option<raft::Group>) {
+        self.unopened.write().remove(&GroupId::CONTROLLER);
         *self.controller.write() = group;
     }
 

@@ -15,6 +15,7 @@ pub mod migrations;
 pub mod mirrors;
 pub mod questions;
 pub mod queues;
+pub mod recovery;
 pub mod requests;
 pub mod security;
 pub mod streams;

@@ -159,6 +159,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         }
 
         Question::Backup(id, step) => rooms.backups.answer(id, step.0).await?,
+        Question::Recovery(question) => rooms.recovery.answer(question.0).await?,
 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
         Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await.groups),

@@ -14,11 +14,11 @@ use crate::cluster::world::{World, append, eventually, read_request, ready, requ
 
 const PRODUCER: ProducerEpoch = ProducerEpoch { id: 7, epoch: 0 };
 
-fn begin() -> Begin {
+pub fn begin() -> Begin {
     Begin { number: 5, shard: 0, digest: digest("till") }
 }
 
-fn in_transaction(partition: PartitionRef, sequence: i32, begin: Option<Begin>) -> AppendRequest {
+pub fn in_transaction(partition: PartitionRef, sequence: i32, begin: Option<Begin>) -> AppendRequest {
     let mut batch = BatchBuilder::new(Compression::None).producer(PRODUCER.id, 0, sequence).transactional();
     batch.push(1_000, None, Some(b"booked"));
     AppendRequest { begin, ..request(partition, vec![batch.build().unwrap()]) }

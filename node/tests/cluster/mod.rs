@@ -23,6 +23,7 @@ mod operations;
 mod peers;
 mod quarantine;
 mod quiescence;
+mod recovery;
 mod relief;
 mod requests;
 mod resets;

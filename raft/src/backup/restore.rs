@@ -130,7 +130,7 @@ impl Restore {
 
 /// The copy of a replica that was catching up lacks the records before its checkpoint. Returns the entry that deletes
 /// them, without which the restored replica would contradict itself and be quarantined.
-fn new_log_start(machine: &StateMachine) -> Option<Payload> {
+pub(crate) fn new_log_start(machine: &StateMachine) -> Option<Payload> {
     let first_held = machine.published().with_checkpoints(|log, checkpoints| {
         let base = checkpoints.marks().find(|mark| Some(mark.index) == checkpoints.base())?;
         (!log.is_covered_by(base)).then_some(base.next_offset)

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use model::GroupId;
 use model::command::Payload;
+use model::controller::recovery::RecoveryRecord;
 use model::partition::Mark;
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use storage::engine::sim::{SimDisk, SimEngine};
 use storage::{Engine, Op, Reader, Row, RowKind, ScanLimit, Table, Writer, keys};
-use tokio::sync::watch;
 
 use super::{Golden, at, ballot, check, members, replica};
 use crate::log_store::{LogStore, awaited, settled};
-use crate::snapshot::{Snapshots, checkpoint};
+use crate::snapshot::{self, checkpoint};
 use crate::state_machine::StateMachine;
 use crate::types::{Entry, EntryPayload, LogId, Position, SetMembers, Vote, from_payload, log_id, snapshot_meta};
-use crate::{Kind, owner, quarantine};
+use crate::{Kind, owner, quarantine, recovery_record};
 
 const GROUP: GroupId = GroupId(1024);
 
@@ -124,15 +124,27 @@ async fn checkpoints() {
 #[tokio::test]
 async fn snapshots() {
     let engine = SimDisk::new(1).open();
-    let of = |(writer, reader): (Writer, Reader)| {
-        let (_writes, _) = watch::channel(());
-        Snapshots { group: GROUP, writer, reader, _writes }
-    };
-    let snapshots = of(stores(engine.clone()));
+    let (writer, _) = stores(engine.clone());
     let meta = snapshot_meta(Some(at(300)), &members()).unwrap();
-    put(&snapshots.writer, snapshots.rows(&meta, Bytes::from_static(b"image"))).await;
+    put(&writer, snapshot::rows(GROUP, &meta, Bytes::from_static(b"image"))).await;
     let mut stored = None;
     check("1/snapshots", |golden| stored = Some(pin_rows(golden, &engine)));
-    let read = of(stored.unwrap()).read().unwrap().unwrap();
+    let (_writer, reader) = stored.unwrap();
+    let read = snapshot::read(&reader, GROUP).unwrap().unwrap();
     assert_eq!((read.meta, &read.snapshot[..]), (meta, &b"image"[..]));
+}
+
+#[test]
+fn the_record_of_a_recovery() {
+    let record = RecoveryRecord {
+        token: Some(u64::MAX),
+        is_frozen: true,
+        forced: [(GROUP, 300)].into(),
+        unknown: [GROUP].into(),
+    };
+    let row = recovery_record::row(&record);
+    check("7/recovery", |golden| {
+        golden.bytes("RecoveryRecord, key", &keys::meta(row.kind, row.group, &row.suffix));
+        super::pin(golden, "RecoveryRecord", &model::named::Named(record));
+    });
 }

@@ -15,4 +15,5 @@ mod moved;
 mod purge;
 mod quiescence;
 mod replication;
+mod rewrite;
 mod unknown;

@@ -150,7 +150,7 @@ fn of_logs(bug: Bug) -> Option<Recipe> {
         EpochsNotStored => Recipe::new(&[Log], &[DEATHS, TRANSFERS]),
         SkippedDedup | DuplicateWrongOffset => Recipe::new(&[Log], &[LOST_CLIENTS, DEPOSALS]),
         RefusalOvertaken => Recipe::new(&[Log], &[SILENCES, SLOW_DISKS]),
-        WipedDiskVotes => Recipe::new(&[Table], &[LOST_DISK]),
+        WipedDiskVotes | RecoveryPicksShortestLog => Recipe::new(&[Table], &[LOST_DISK]),
         EndBeforeOwnTerm => Recipe::new(&[Log], &[TRANSFERS, DEPOSALS]),
         _ => return None,
     };

@@ -86,7 +86,7 @@ async fn tick(myself: ActorRef<Message>) {
     }
 }
 
-/// Publishes each new version of the image, after opening the gate for its storage level.
+/// Publishes each new version of the image.
 fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = ()> + use<> {
     let group = group.clone();
     let context = context.clone();
@@ -94,25 +94,29 @@ fn publish(group: &raft::Group, context: &Arc<Context>) -> impl Future<Output = 
     async move {
         loop {
             applied.borrow_and_update();
-            let image = group.image().unwrap_or_default();
-            // While the log is replayed, the data folder knows the level before the image does.
-            context.groups.raise_level(image.feature(STORAGE_VERSION).max(context.peers.directory().storage()));
-
-            let version = image.version;
-            let newer = |published: &mut Arc<Image>| {
-                let newer = published.version < version;
-                if newer {
-                    *published = image;
-                }
-                newer
-            };
-            if context.image.send_if_modified(newer) {
-                context.metrics.raft.image_version.set(i64::try_from(version).unwrap_or(i64::MAX));
-            }
+            publish_image(&context, group.image().unwrap_or_default());
             if applied.changed().await.is_err() {
                 return;
             }
         }
+    }
+}
+
+/// Opens the gate for the image's storage level, and publishes the image unless a newer one is published.
+pub(super) fn publish_image(context: &Context, image: Arc<Image>) {
+    // While the log is replayed, the data folder knows the level before the image does.
+    context.groups.raise_level(image.feature(STORAGE_VERSION).max(context.peers.directory().storage()));
+
+    let version = image.version;
+    let newer = |published: &mut Arc<Image>| {
+        let newer = published.version < version;
+        if newer {
+            *published = image;
+        }
+        newer
+    };
+    if context.image.send_if_modified(newer) {
+        context.metrics.raft.image_version.set(i64::try_from(version).unwrap_or(i64::MAX));
     }
 }
 

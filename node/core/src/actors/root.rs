@@ -1,6 +1,8 @@
 //! The root actor: runs the controller actor and exactly the partition actors that the image places on this node.
 //! Owns their inboxes, which outlive a failed actor, so that a restart loses no queued append.
 //! Invariant: one failure restarts one actor, after a delay that grows with consecutive failures.
+mod recovery;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +12,14 @@ use model::controller::Image;
 use model::pauses::Pauses;
 use model::planted::{self, Bug};
 use model::{GroupId, ReplicaId};
-use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
+use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::controller::Controller;
 use super::partition::{Assignment, Message as PartitionMessage, Partition};
 use super::{DESTROYED, RESTART};
-use crate::base::Context;
+use crate::base::{Context, SuspensionRequest};
 use crate::cluster::bootstrap::ControllerStart;
 use crate::router::Inbox;
 use crate::router::partition::Placement;
@@ -36,6 +39,7 @@ pub enum Message {
     NotStarted(ActorId),
     /// Make this partition's actor fail.
     Panic(GroupId),
+    Suspension(SuspensionRequest),
 }
 
 pub struct Root {
@@ -51,6 +55,9 @@ pub struct State {
     running: BTreeMap<ActorId, GroupId>,
     /// The restarts of each actor that has failed lately.
     restarts: BTreeMap<GroupId, Pauses>,
+    controller_actor: Option<ActorCell>,
+    /// The groups whose actors must not run. The sender is notified when the actor has stopped.
+    suspended: BTreeMap<GroupId, Option<oneshot::Sender<()>>>,
 }
 
 struct Child {
@@ -84,13 +91,21 @@ impl Actor for Root {
         myself: ActorRef<Message>,
         controller: ControllerStart,
     ) -> Result<State, ActorProcessingErr> {
-        let partitions = BTreeMap::new();
-        let running = BTreeMap::new();
-        let restarts = BTreeMap::new();
         let on_disk = self.context.groups.on_disk()?;
-        let strays = on_disk.into_iter().filter(|(group, _)| group.is_partition()).collect();
-        let mut state = State { controller, image: Arc::default(), strays, partitions, running, restarts };
+        let mut state = State {
+            controller,
+            image: Arc::default(),
+            strays: on_disk.into_iter().filter(|(group, _)| group.is_partition()).collect(),
+            partitions: BTreeMap::new(),
+            running: BTreeMap::new(),
+            restarts: BTreeMap::new(),
+            controller_actor: None,
+            suspended: BTreeMap::new(),
+        };
         self.start_controller(&myself, &mut state).await?;
+        self.context.suspensions.attach(Box::new(move |request| {
+            let _stopping = myself.cast(Message::Suspension(request));
+        }));
         Ok(state)
     }
 
@@ -127,6 +142,7 @@ impl Actor for Root {
             }
             Message::Restart(group) => self.start_partition(&myself, group, state),
             Message::NotStarted(id) => self.ended(&myself, id, "the actor failed during startup", state),
+            Message::Suspension(request) => self.handle_suspension(&myself, request, state).await,
             Message::Panic(group) => {
                 if let Some(actor) = state.partitions.get(&group).and_then(|child| child.actor.as_ref()) {
                     let _stopping = actor.cast(PartitionMessage::Panic);
@@ -165,12 +181,17 @@ impl Actor for Root {
 
 impl Root {
     async fn start_controller(&self, myself: &ActorRef<Message>, state: &mut State) -> Result<(), ractor::SpawnErr> {
+        let is_suspended = state.suspended.contains_key(&GroupId::CONTROLLER);
+        if state.controller_actor.is_some() || is_suspended || self.apply_recovery_record(state).await {
+            return Ok(());
+        }
         let failures = state.restarts.get(&GroupId::CONTROLLER).map_or(0, Pauses::taken);
         let name = format!("n{}/b{}/controller/{failures}", self.context.node, self.context.boot);
         let actor = Controller { context: self.context.clone() };
         let start = state.controller.clone();
         let (actor, _) = Actor::spawn_linked(Some(name), actor, start, myself.get_cell()).await?;
         state.running.insert(actor.get_id(), GroupId::CONTROLLER);
+        state.controller_actor = Some(actor.get_cell());
         Ok(())
     }
 
@@ -244,7 +265,7 @@ impl Root {
 
     fn start_partition(&self, myself: &ActorRef<Message>, group: GroupId, state: &mut State) {
         let Some(child) = state.partitions.get_mut(&group) else { return };
-        if child.actor.is_some() {
+        if child.actor.is_some() || state.suspended.contains_key(&group) {
             return;
         }
         if child.ending {
@@ -275,6 +296,7 @@ impl Root {
 
     fn ended(&self, myself: &ActorRef<Message>, id: ActorId, reason: &str, state: &mut State) {
         let Some(group) = state.running.remove(&id) else { return };
+        state.note_stopped(group);
         if reason == DESTROYED {
             state.partitions.remove(&group);
             return self.follow(myself, group, state);
@@ -290,6 +312,9 @@ impl Root {
                 state.restarts.remove(&group);
             }
             self.context.router.remove(group);
+        }
+        if state.suspended.contains_key(&group) {
+            return;
         }
         let placement = state.partitions.get(&group).map(|child| &child.assignment.placement);
         let partition = placement.map(|placement| format!("{}-{}", placement.topic, placement.index));

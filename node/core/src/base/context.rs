@@ -6,6 +6,7 @@ use model::{NodeId, StoreId};
 use tokio::sync::{Semaphore, watch};
 
 use super::policies::Policies;
+use super::suspension::Suspensions;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::peer::clock::SharedClock;
@@ -35,5 +36,6 @@ pub struct Context {
     /// Where the controller actor publishes the image.
     pub image: watch::Sender<Arc<Image>>,
     pub policies: Arc<Policies>,
+    pub suspensions: Suspensions,
     pub tasks: Tasks,
 }

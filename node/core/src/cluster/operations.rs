@@ -91,9 +91,9 @@ fn past_stays(stays: &[Stay]) -> String {
              in sync."
         }
         Why::NoPlace(_) => "Add a node to the rack. `--force` moves the replicas to fewer racks.",
-        Why::NoMajority | Why::Down(_) => "Start the missing nodes, or delete the topic with `flotilla topic rm NAME`.",
         Why::Changing => "Wait for the moves that `flotilla operation ls` shows, or cancel them.",
         Why::NoSpace(_) => FREE_SPACE,
+        Why::NoMajority | Why::Down(_) => "Start the missing nodes. If they are lost, run `flotilla cluster recover`.",
     };
     Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
 }

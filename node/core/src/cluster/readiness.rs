@@ -41,6 +41,7 @@ impl Cluster {
         let reason = match &*self.membership.borrow() {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
             _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
+            _ if let Some(frozen) = self.router.unopened(GroupId::CONTROLLER) => Some(frozen),
             Membership::Member if let Some(lack) = self.access().lack() => Some(lack.to_owned()),
             Membership::Member if let Some(fault) = self.router.verdicts().own().outage() => {
                 let outage = format!("this node is out of service: {fault}");

@@ -27,6 +27,7 @@ use crate::rpc::questions::{
     Answered, Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup,
     PartitionLag, Question, Quorum, Rebalanced,
 };
+use crate::rpc::recovery::{RecoveryAnswer, RecoveryQuestion};
 use crate::rpc::security::{InsecureClient, IssuerReport, Lack, NodeSecurity};
 use crate::rpc::tools;
 use crate::rpc::transactions::{TransactionAnswer, TransactionQuestion};
@@ -80,6 +81,7 @@ fn questions() {
             NearLimits: Question::NearLimits;
             Migrations: Question::Migrations;
             Duplicates: Question::Duplicates;
+            Recovery: Question::Recovery(Named(RecoveryQuestion::Survey));
         });
     });
 }
@@ -131,6 +133,8 @@ fn answers() {
             NearLimits: Answered::NearLimits(Report(vec![limit_usage()]));
             Migrations: Answered::Migrations(Report([("old".to_owned(), led_mirrors())].into()));
             Duplicates: Answered::Duplicates(Report([(NodeId(3), "n9:9740".to_owned())].into()));
+            Recovery: Answered::Recovery(Report(RecoveryAnswer::Ends([(GroupId(1024), 300)].into())));
+            Installation: Answered::Installation(Named(super::recovery::installation()), Frames("metadata".into()));
         });
     });
 }

@@ -24,6 +24,7 @@ mod consents;
 mod markers;
 mod old_rows;
 mod produce;
+mod recovery;
 mod report;
 mod verify;
 
@@ -52,6 +53,7 @@ pub(super) use consents::Consents;
 pub(super) use old_rows::OldRows;
 pub use produce::TransactionalProduce;
 pub(super) use produce::Unverified;
+pub(crate) use recovery::end_forgotten_transactions;
 
 /// Why a producer's request is not carried out.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

@@ -379,7 +379,7 @@ impl Finding {
             Self::Fork { .. } | Self::ReplicasDiffer { .. } | Self::NodeUnready { .. } | Self::ArchiveAtRisk { .. } => {
                 ""
             }
-            Self::NoMajority { .. } => "Start the unreachable nodes, or fix the network. Until then, most writes fail.",
+            Self::NoMajority { .. } => NO_MAJORITY_ADVICE,
             Self::NoController => "Nothing can be created or deleted until a majority of the nodes elects a leader.",
             Self::Leaderless { pinning_groups, .. } => return leaderless_advice(pinning_groups),
             Self::DiskLow { advice, .. } | Self::ArchiveStale { advice, .. } | Self::ReplicaDamaged { advice, .. } => {
@@ -447,9 +447,13 @@ impl Finding {
     }
 }
 
+const NO_MAJORITY_ADVICE: &str = "Start the unreachable nodes, or fix the network. Until then, most writes fail. If \
+                                  the nodes are lost for good, run `flotilla cluster recover`.";
+
 fn leaderless_advice(pinning_groups: &[String]) -> String {
     let advice = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
-                  nodes that `flotilla topic describe` lists as their replicas.";
+                  nodes that `flotilla topic describe` lists as their replicas. If those nodes are lost for good, \
+                  run `flotilla cluster recover`.";
     let groups = match pinning_groups {
         [] => return advice.to_owned(),
         [group] => format!("share group {group} has"),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use model::controller::recovery::Installation;
 use model::coordinator::Code;
 use model::coordinator::share::{ShareChange, ShareSummary};
 use model::named::{Named, Report};
@@ -20,6 +21,7 @@ use super::digests::NodeDigests;
 use super::limits::LimitUsage;
 use super::migrations::MigrationTotals;
 use super::queues::QueueStats;
+use super::recovery::{RecoveryAnswer, RecoveryQuestion};
 use super::security::NodeSecurity;
 use super::tools;
 use super::transactions::{TransactionAnswer, TransactionQuestion};
@@ -127,6 +129,7 @@ pub enum Question {
     Migrations,
     /// The members for which the receiver has recently rejected a second process.
     Duplicates,
+    Recovery(Named<RecoveryQuestion>),
 }
 
 /// The answer to the [`Question`] of the same name.
@@ -183,6 +186,9 @@ pub enum Answered {
     Migrations(Report<MigrationTotals>),
     /// The peer address of each second process.
     Duplicates(Report<BTreeMap<NodeId, String>>),
+    Recovery(Report<RecoveryAnswer>),
+    /// The recovered metadata, as the bytes of the controller's snapshot.
+    Installation(Named<Installation>, Frames),
 }
 
 /// The version and resource usage of a node. A value is null if the operating system does not provide it.
@@ -400,6 +406,7 @@ impl Question {
             Self::Backup(..) => V18,
             Self::DiskContents | Self::TenantSizes | Self::NearLimits | Self::Migrations => V19,
             Self::Duplicates => V20,
+            Self::Recovery(_) => V20,
             Self::Tools(request) => match request {
                 tools::Request::Logs(..)
                 | tools::Request::Scan(_)
@@ -418,7 +425,11 @@ impl Question {
 
     /// Such an answer travels with the snapshots, so that no heartbeat or vote waits behind it.
     pub fn has_large_answer(&self) -> bool {
-        matches!(self, Self::Backup(_, Named(BackupStep::Read { .. })))
+        match self {
+            Self::Backup(_, Named(step)) => matches!(step, BackupStep::Read { .. }),
+            Self::Recovery(Named(asked)) => !matches!(asked, RecoveryQuestion::Ends | RecoveryQuestion::Step { .. }),
+            _ => false,
+        }
     }
 
     pub fn encode(&self) -> Bytes {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::assign::TopicPartition;
+use model::controller::recovery::{Installation, NodeSurvey};
 use model::coordinator::share::{ShareChange, ShareSummary};
 use model::coordinator::transaction::TransactionCode;
 use model::coordinator::{Code, Offset};
@@ -22,6 +23,7 @@ use super::limits::LimitUsage;
 use super::migrations::MigrationTotals;
 use super::questions::{self, Answered, NodeState, OffsetLookup, Question, Rebalanced};
 use super::queues::{QueueStats, SeekTo};
+use super::recovery::{RecoveryAnswer, RecoveryQuestion, RecoveryStep, StepReport};
 use super::security::NodeSecurity;
 use super::tools::{self, ChartTarget, DeadLetterRoute, LogState, QueueCursorView, Response, Scanned, Series, Span};
 use super::transactions::{
@@ -350,5 +352,29 @@ requests! {
     } -> Option<Vec<CursorMessage>>, Reads within 3_000 ms {
         Question::CursorMessages { log, name, from, count };
         Answered::CursorMessages(messages) => messages.0
+    }
+}
+
+// Recovery from a lost majority. A survey and a step take longer the more replicas a node has.
+requests! {
+    RecoverySurvey {} -> NodeSurvey, Reads within 60_000 ms {
+        Question::Recovery(Named(RecoveryQuestion::Survey));
+        Answered::Recovery(Report(RecoveryAnswer::Survey(survey))) => survey
+    }
+    StoredMetadata {} -> Bytes, Reads within 60_000 ms {
+        Question::Recovery(Named(RecoveryQuestion::Metadata));
+        Answered::Frames(Some(metadata)) => metadata.0
+    }
+    RecoveredMetadata { token: u64 } -> (Installation, Bytes), Reads within 60_000 ms {
+        Question::Recovery(Named(RecoveryQuestion::Installation { token }));
+        Answered::Installation(installation, metadata) => (installation.0, metadata.0)
+    }
+    RecoveredEnds {} -> BTreeMap<GroupId, i64>, Reads within 5_000 ms {
+        Question::Recovery(Named(RecoveryQuestion::Ends));
+        Answered::Recovery(Report(RecoveryAnswer::Ends(ends))) => ends
+    }
+    TakeRecoveryStep { token: u64, step: RecoveryStep } -> StepReport, Changes within 120_000 ms {
+        Question::Recovery(Named(RecoveryQuestion::Step { token, step }));
+        Answered::Recovery(Report(RecoveryAnswer::Step(report))) => report
     }
 }

@@ -127,6 +127,7 @@ pub(super) fn build_rooms(
         clock: clock.clone(),
         image: watch::Sender::new(Arc::<Image>::default()),
         policies: Arc::default(),
+        suspensions: Default::default(),
         tasks: tasks.clone(),
     });
 
@@ -152,7 +153,7 @@ pub(super) fn build_rooms(
     security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
     let verifier = Verifier::load(extras.oauth, seams.engine.issuer_client(), engine.as_ref())?;
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?, verifier)?;
-    let rooms = Rooms::new(base, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
+    let rooms = Rooms::new(base, &context, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
 
     let bootstrap =
         Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);

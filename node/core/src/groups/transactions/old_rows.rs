@@ -56,7 +56,7 @@ impl Groups {
         }
     }
 
-    fn open_rows(&self) -> Vec<OpenRow> {
+    pub(super) fn open_rows(&self) -> Vec<OpenRow> {
         let mut rows = Vec::new();
         for local in self.router.locals().iter().filter(|local| local.role().is_leader) {
             let place = TopicPartition { topic: local.placement().id, partition: local.placement().index };

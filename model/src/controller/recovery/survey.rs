@@ -1,0 +1,159 @@
+//! What the surviving nodes report about their disks, and what follows from that for each Raft group.
+//! A group is judged by the memberships in its own logs, because the metadata may be stale.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{INCARNATIONS_SKIPPED, TERMS_SKIPPED};
+use crate::controller::{Image, Node};
+use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::planted::{self, Bug};
+
+/// The id of a log entry. The greater id belongs to the more up-to-date log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogPosition {
+    pub term: u64,
+    pub index: u64,
+}
+
+/// A replica on a disk, whether or not it is open.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredReplica {
+    pub id: ReplicaId,
+    /// The term of the replica's vote.
+    pub term: u64,
+    /// The last entry, committed or not. `None` if the log is empty or cannot be read.
+    pub last: Option<LogPosition>,
+    /// The voters of the newest membership in the log: one set, or two in a joint configuration.
+    pub voters: Vec<BTreeSet<ReplicaId>>,
+    pub is_quarantined: bool,
+}
+
+/// What a node stores about recoveries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecoveryRecord {
+    /// The token of the run that froze this node last, until that run finishes.
+    pub token: Option<u64>,
+    /// The controller's replica must not open before the recovered metadata is installed.
+    pub is_frozen: bool,
+    /// The groups that may have lost writes, until the run finishes. Each has the lowest term that its new leaders can
+    /// have. A repeated run finds these groups with a majority, but must still report and reconcile them.
+    pub forced: BTreeMap<GroupId, u64>,
+    /// The groups that a survivor holds and the recovered metadata does not know. Their data is never deleted.
+    pub unknown: BTreeSet<GroupId>,
+}
+
+/// One node's part of a survey.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSurvey {
+    /// The nodes that may be running, judging by their heartbeats.
+    pub heard: BTreeSet<NodeId>,
+    pub replicas: BTreeMap<GroupId, StoredReplica>,
+    pub record: RecoveryRecord,
+}
+
+/// The responses of the surviving nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survey(pub BTreeMap<NodeId, NodeSurvey>);
+
+/// The surviving replicas of one Raft group.
+pub(super) struct Replicas<'a>(pub(super) Vec<&'a StoredReplica>);
+
+impl StoredReplica {
+    pub(super) fn has_voter(&self, replica: ReplicaId) -> bool {
+        self.voters.iter().any(|voters| voters.contains(&replica))
+    }
+
+    /// Orders replicas from the worst to the best log to continue from.
+    fn rank(&self) -> impl Ord + use<> {
+        (!self.is_quarantined, self.last, self.has_voter(self.id), Reverse(self.id))
+    }
+}
+
+impl Survey {
+    /// The node whose controller log is the most up to date.
+    pub fn newest_metadata(&self) -> Option<NodeId> {
+        self.replicas(GroupId::CONTROLLER).most_up_to_date().map(|replica| replica.id.node())
+    }
+
+    /// The registered nodes that are not `named` as lost. A named node also survives if it has joined with an empty
+    /// directory since a recovery removed its id, and is running: that recovery can then still be repeated.
+    pub fn survivors(&self, image: &Image, named: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let is_replacement = |node: &Node| {
+            node.incarnation > INCARNATIONS_SKIPPED && self.0.values().any(|other| other.heard.contains(&node.id))
+        };
+        let survivors = image.nodes.values().filter(|node| !named.contains(&node.id) || is_replacement(node));
+        survivors.map(|node| node.id).collect()
+    }
+
+    pub(super) fn replicas(&self, group: GroupId) -> Replicas<'_> {
+        Replicas(self.0.values().filter_map(|node| node.replicas.get(&group)).collect())
+    }
+
+    /// The groups that unfinished runs have forced or were about to force, each with its lowest term.
+    pub(super) fn forced_earlier(&self) -> BTreeMap<GroupId, u64> {
+        let mut forced = BTreeMap::new();
+        for (&group, &term) in self.0.values().flat_map(|node| &node.record.forced) {
+            let lowest = forced.entry(group).or_insert(term);
+            *lowest = term.min(*lowest);
+        }
+        forced
+    }
+
+    /// The groups on the surviving disks that are newer than `image`, or that an earlier recovery has kept.
+    pub(super) fn unknown(&self, image: &Image) -> BTreeSet<GroupId> {
+        let mut unknown = BTreeSet::new();
+        for node in self.0.values() {
+            let is_unknown = |group: &GroupId| *group >= image.next_group || node.record.unknown.contains(group);
+            unknown.extend(node.replicas.keys().copied().filter(is_unknown));
+        }
+        unknown
+    }
+}
+
+impl<'a> Replicas<'a> {
+    fn with_log(&self) -> impl Iterator<Item = &'a StoredReplica> {
+        self.0.iter().copied().filter(|replica| replica.last.is_some())
+    }
+
+    /// The best replica that can win an election among the survivors. The group has a majority if there is one, and
+    /// Raft then guarantees that this replica holds every committed entry.
+    ///
+    /// Each candidate counts votes by its own membership. The newest membership alone would not do: it can be an
+    /// uncommitted one, which survivors with an older membership overrule by themselves.
+    pub(super) fn electable(&self) -> Option<&'a StoredReplica> {
+        self.with_log().filter(|candidate| self.would_elect(candidate)).max_by_key(|candidate| candidate.rank())
+    }
+
+    fn would_elect(&self, candidate: &StoredReplica) -> bool {
+        let is_majority = |voters: &BTreeSet<ReplicaId>| {
+            let present = self.0.iter().filter(|voter| voters.contains(&voter.id) && !voter.is_quarantined);
+            present.filter(|voter| voter.last <= candidate.last).count() > voters.len() / 2
+        };
+        !candidate.is_quarantined && candidate.has_voter(candidate.id) && candidate.voters.iter().all(is_majority)
+    }
+
+    /// The replica with the highest last term and index. A quarantined replica counts only if no other has a log.
+    pub(super) fn most_up_to_date(&self) -> Option<&'a StoredReplica> {
+        self.with_log().max_by_key(|replica| replica.rank())
+    }
+
+    /// The replica from which a partition without a majority continues.
+    pub(super) fn source(&self) -> Option<&'a StoredReplica> {
+        if planted::is(Bug::RecoveryPicksShortestLog) {
+            return self.with_log().min_by_key(|replica| replica.last);
+        }
+        self.most_up_to_date()
+    }
+
+    /// A term far above that of every survivor.
+    pub(super) fn forced_term(&self) -> u64 {
+        self.0.iter().map(|replica| replica.term).max().unwrap_or(0) + TERMS_SKIPPED
+    }
+
+    pub(super) fn last_index(&self) -> u64 {
+        self.0.iter().filter_map(|replica| replica.last).map(|last| last.index).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,84 @@
+//! The requests of a recovery from a lost majority, and their responses.
+use model::controller::recovery::{
+    ForcedReplica, Installation, LogPosition, NodeSurvey, RecoveryRecord, StoredReplica,
+};
+use model::named::Named;
+use model::{GroupId, NodeId, ReplicaId};
+
+use super::transactions::pin;
+use super::{check, variants};
+use crate::rpc::questions::Question;
+use crate::rpc::recovery::{
+    ClampedOffset, REPLICAS_PER_QUESTION, RecoveryAnswer, RecoveryQuestion, RecoveryStep, ResolvedTransaction,
+    StepReport,
+};
+
+const GROUP: GroupId = GroupId(1024);
+const LAST: LogPosition = LogPosition { term: 3, index: 300 };
+
+fn replica(node: u32) -> ReplicaId {
+    ReplicaId::new(NodeId(node), 1)
+}
+
+pub(super) fn installation() -> Installation {
+    Installation {
+        last: LAST,
+        voters: [replica(1)].into(),
+        learners: [replica(2)].into(),
+        forced: [(GROUP, 100_003)].into(),
+        unknown: [GroupId(1025)].into(),
+    }
+}
+
+#[test]
+fn questions() {
+    check("20/recovery-questions", |golden| {
+        variants!(golden, RecoveryQuestion {
+            Survey: RecoveryQuestion::Survey;
+            Metadata: RecoveryQuestion::Metadata;
+            Installation: RecoveryQuestion::Installation { token: u64::MAX };
+            Ends: RecoveryQuestion::Ends;
+            Step: RecoveryQuestion::Step { token: u64::MAX, step: RecoveryStep::Freeze };
+        });
+        variants!(golden, RecoveryStep {
+            Freeze: RecoveryStep::Freeze;
+            Install: RecoveryStep::Install { coordinator: NodeId(2) };
+            Prepare: RecoveryStep::Prepare;
+            Force: RecoveryStep::Force(vec![ForcedReplica { group: GROUP, replica: replica(2), term: 100_003 }]);
+            Reconcile: RecoveryStep::Reconcile;
+            Finish: RecoveryStep::Finish;
+        });
+    });
+}
+
+#[test]
+fn answers() {
+    let voters = vec![[replica(1), replica(2)].into(), [replica(2)].into()];
+    let stored = StoredReplica { id: replica(2), term: 4, last: Some(LAST), voters, is_quarantined: true };
+    let Installation { forced, unknown, .. } = installation();
+    let record = RecoveryRecord { token: Some(u64::MAX), is_frozen: true, forced, unknown };
+    let survey = NodeSurvey { heard: [NodeId(1)].into(), replicas: [(GROUP, stored)].into(), record };
+
+    let topic = "orders".to_owned();
+    let offset = ClampedOffset { group: "readers".to_owned(), topic: topic.clone(), partition: 1, before: 9, after: 7 };
+    let committed =
+        ResolvedTransaction { id: Some("billing".to_owned()), topic: Some(topic), partition: Some(1), committed: true };
+    let transactions = vec![committed, ResolvedTransaction::aborted("audit".to_owned())];
+    let step = StepReport { led: [GROUP].into(), is_incomplete: true, offsets: vec![offset], transactions };
+
+    check("20/recovery-answers", |golden| {
+        variants!(golden, RecoveryAnswer {
+            Survey: RecoveryAnswer::Survey(survey);
+            Ends: RecoveryAnswer::Ends([(GROUP, 300)].into());
+            Step: RecoveryAnswer::Step(step);
+        });
+    });
+}
+
+#[test]
+fn the_longest_list_of_replicas_fits_into_a_question() {
+    let forced = ForcedReplica { group: GroupId(u32::MAX), replica: ReplicaId(u64::MAX), term: u64::MAX };
+    let step = RecoveryStep::Force(vec![forced; REPLICAS_PER_QUESTION]);
+    let question = Question::Recovery(Named(RecoveryQuestion::Step { token: u64::MAX, step }));
+    assert_eq!(Question::decode(&question.encode()).unwrap(), question);
+}

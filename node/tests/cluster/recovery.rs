@@ -1,0 +1,369 @@
+//! Recovery from a lost majority through `/v1/cluster/recover`.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::assign::TopicPartition;
+use model::controller::security::{Role, SecurityChange, UserChange};
+use model::controller::{NewTopic, STORAGE_VERSION};
+use model::coordinator::{Command, Commit, CoordinatorMachine, Offset, Reply, Who};
+use model::level::Level;
+use model::{GroupId, NodeId, PartitionIndex};
+use node::Node;
+use node::access::{Caller, Permit, passwords};
+use node::base::PartitionRef;
+use node::client::{Client, Member};
+use node::cluster::random_topic_id;
+use node::config::Secret;
+use node::rooms::Rooms;
+use node::rpc::recovery::RecoveryStep;
+use node::rpc::requests::TakeRecoveryStep;
+use node::seams::formats::Formats;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::admin::ask;
+use crate::cluster::markers::{begin, in_transaction};
+use crate::cluster::v1::{V1, column};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, read_all, ready, topic_as};
+
+const RECOVER: &str = "POST /v1/cluster/recover";
+
+/// A cluster in which the nodes 1, 2 and 3 are the controller's voters.
+struct Scene {
+    world: World,
+    nodes: BTreeMap<u32, Node>,
+}
+
+impl Scene {
+    async fn new(count: u32) -> Self {
+        Self::of(World::new(count, 3)).await
+    }
+
+    async fn of(world: World) -> Self {
+        let mut scene = Self { world, nodes: BTreeMap::new() };
+        let count = scene.world.disks.len();
+        for node in 1..=count as u32 {
+            scene.start(node).await;
+            // A node that starts before the cluster exists could become one of its founders.
+            if node >= 3 {
+                scene.all_ready().await;
+            }
+        }
+        eventually("all nodes know each other", || scene.all(|rooms| rooms.image().nodes.len() == count)).await;
+        scene
+    }
+
+    async fn start(&mut self, node: u32) {
+        let mut config = self.world.config(node);
+        config.raft.secret = Secret::new("the secret of this cluster");
+        self.nodes.insert(node, self.world.start_with(config).await.unwrap());
+    }
+
+    async fn kill(&mut self, nodes: &[u32]) {
+        for node in nodes {
+            self.nodes.remove(node).unwrap().kill().await;
+        }
+    }
+
+    fn rooms(&self) -> Vec<&Rooms> {
+        self.nodes.values().map(Node::rooms).collect()
+    }
+
+    fn all(&self, holds: impl Fn(&Rooms) -> bool) -> bool {
+        self.rooms().into_iter().all(holds)
+    }
+
+    async fn all_ready(&self) {
+        for rooms in self.rooms() {
+            ready(rooms).await;
+        }
+    }
+
+    async fn v1(&self, node: u32) -> V1 {
+        V1::of(&self.nodes[&node]).await
+    }
+
+    /// Creates a topic of one partition on `nodes`, and waits until each of them holds its record `before`.
+    async fn topic_on(&self, name: &str, nodes: &[u32]) -> PartitionRef {
+        let assignments = [(0, nodes.iter().copied().map(NodeId).collect())].into();
+        let id = random_topic_id();
+        topic_as(&self.rooms(), NewTopic { assignments, ..NewTopic::named(name, id) }).await;
+
+        let partition = PartitionRef { topic: id, index: PartitionIndex(0) };
+        let offset = append(&self.rooms(), partition, "before").await.base_offset;
+        self.replicated(partition, offset + 1).await;
+        partition
+    }
+
+    /// Waits until every replica of the partition has the records below `end`.
+    async fn replicated(&self, partition: PartitionRef, end: i64) {
+        let has_records = |rooms: &Rooms| {
+            let placed = rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].clone();
+            let replica = rooms.cluster.rafts().into_iter().find(|raft| raft.id() == placed.group);
+            let held = replica.and_then(|raft| raft.partition(|log| log.next_offset()));
+            placed.replica_on(rooms.node_id()).is_none() || held >= Some(end)
+        };
+        eventually("every replica has the records", || self.all(has_records)).await;
+    }
+
+    /// Recovers through `node`, and waits until the cluster has repaired itself.
+    async fn recover(&self, node: u32, request: Value) -> Value {
+        let report = self.v1(node).await.expect(200, RECOVER, &request).await;
+        assert_eq!(report["state"], "recovered", "{report}");
+
+        let is_repaired = |rooms: &Rooms| {
+            let image = rooms.image();
+            let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+            image.nodes.len() == self.nodes.len() && partitions.all(|partition| !partition.is_changing)
+        };
+        eventually("the lost nodes are removed and their replicas replaced", || self.all(is_repaired)).await;
+        self.all_ready().await;
+        report
+    }
+
+    /// Checks that the partition has kept its first record, and replicates a new one.
+    async fn continues(&self, partition: PartitionRef) {
+        let offset = append(&self.rooms(), partition, "after").await.base_offset;
+        self.replicated(partition, offset + 1).await;
+        let mut values = Vec::from_iter(read_all(&self.rooms(), partition).await.into_iter().map(|(_, value)| value));
+        values.dedup();
+        assert_eq!(values, ["before", "after"]);
+    }
+
+    async fn end(self) {
+        for node in self.nodes.into_values() {
+            node.kill().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
+    let mut scene = Scene::new(5).await;
+    let forced = scene.topic_on("forced", &[4, 5, 3]).await;
+    let intact = scene.topic_on("intact", &[4, 1, 2]).await;
+    let untouched = scene.topic_on("untouched", &[1, 2, 3]).await;
+    scene.kill(&[4, 5]).await;
+
+    let v1 = scene.v1(1).await;
+    let plan = v1.expect(200, RECOVER, &json!({ "lost": [4, 5], "dry_run": true })).await;
+    assert_eq!(plan["state"], "planned");
+    assert_eq!(plan["metadata"]["may_have_lost_writes"], false);
+    assert_eq!(column(&plan["logs"], "/topic"), json!(["forced", "intact"]));
+    assert_eq!(column(&plan["logs"], "/may_have_lost_writes"), json!([true, false]));
+    assert_eq!(plan["logs"][0]["source"], 3);
+    assert!(scene.all(|rooms| rooms.image().nodes.len() == 5 && rooms.cluster.rafts()[0].id() == GroupId::CONTROLLER));
+
+    let report = scene.recover(1, json!({ "lost": [4, 5] })).await;
+    assert_eq!(column(&report["logs"], "/outcome"), json!(["forced", "intact"]));
+    for partition in [forced, intact, untouched] {
+        scene.continues(partition).await;
+    }
+    let rooms = scene.nodes[&1].rooms();
+    let image = rooms.image();
+    for (name, has_skipped_terms) in [("forced", true), ("intact", false), ("untouched", false)] {
+        let placed = &image.topic(name).unwrap().partitions[0];
+        assert_eq!((placed.replicas.len(), rooms.leader(placed.group).epoch > 1_000), (3, has_skipped_terms), "{name}");
+    }
+
+    let repeated = scene.v1(2).await.expect(200, RECOVER, &json!({ "lost": [4, 5] })).await;
+    assert_eq!((&repeated["state"], &repeated["logs"]), (&json!("nothing_to_do"), &json!([])));
+    assert_eq!(rooms.image().next_group, image.next_group);
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_of_five_are_lost_with_the_controllers_majority() {
+    let mut scene = Scene::new(5).await;
+    let partition = scene.topic_on("orders", &[2, 3, 4]).await;
+    let next_group = scene.nodes[&1].rooms().image().next_group;
+    scene.kill(&[2, 3]).await;
+
+    let report = scene.recover(5, json!({ "lost": [2, 3] })).await;
+    assert_eq!(report["metadata"]["may_have_lost_writes"], true);
+    assert!(report["warnings"][0].as_str().unwrap().contains("users and ACLs may be undone"), "{report}");
+    scene.continues(partition).await;
+
+    scene.topic_on("new", &[1, 4, 5]).await;
+    let group = scene.nodes[&1].rooms().image().topic("new").unwrap().partitions[0].group;
+    assert!(group.0 > next_group.0 + 1_000, "the lost nodes may have used the next ids");
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_of_three_recovers_at_an_old_storage_level_and_rejects_a_lost_node() {
+    let mut world = World::new(3, 3);
+    world.formats.extend([1, 2, 3].map(|node| (node, Formats { storage: 3, ..Formats::OURS })));
+    let mut scene = Scene::of(world).await;
+    let partition = scene.topic_on("orders", &[2, 3, 1]).await;
+    scene.kill(&[1, 2, 3]).await;
+    scene.world.formats.remove(&1);
+    scene.start(1).await;
+
+    let report = scene.recover(1, json!({ "lost": [2, 3] })).await;
+    assert_eq!(report["logs"][0]["replicas"], json!([1]));
+    assert!(report["warnings"].to_string().contains("flotilla topic alter NAME --replication N"), "{report}");
+    scene.continues(partition).await;
+    assert!(scene.nodes[&1].rooms().image().feature(STORAGE_VERSION) <= 3);
+
+    scene.start(2).await;
+    let returned = scene.nodes.get_mut(&2).unwrap();
+    let error = timeout(WAIT_TIMEOUT, returned.failed()).await.expect("the lost node stops");
+    assert!(error.to_string().contains("removed"), "{error}");
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_list_of_lost_nodes_changes_nothing() {
+    let mut scene = Scene::new(3).await;
+    let v1 = scene.v1(1).await;
+    v1.refuses(409, RECOVER, &json!({ "lost": [3] }), "still hears node 3").await;
+    v1.refuses(404, RECOVER, &json!({ "lost": [9] }), "never had a node 9").await;
+    v1.refuses(422, RECOVER, &json!({ "lost": [1] }), "node 1 is serving this request").await;
+    v1.refuses(422, RECOVER, &json!({ "lost": [] }), "no node is named as lost").await;
+    scene.all_ready().await;
+
+    scene.kill(&[2, 3]).await;
+    v1.refuses(503, RECOVER, &json!({ "lost": [3] }), "node 2 must take part").await;
+    scene.start(2).await;
+    scene.all_ready().await;
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_another_node() {
+    let mut scene = Scene::new(3).await;
+    let partition = scene.topic_on("orders", &[3, 1]).await;
+    scene.kill(&[3]).await;
+
+    let freeze = TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze };
+    scene.nodes[&1].rooms().ask(NodeId(1), freeze).await.unwrap();
+    let of_other_run = TakeRecoveryStep { token: 8, step: RecoveryStep::Finish };
+    let refusal = scene.nodes[&1].rooms().ask(NodeId(1), of_other_run).await.unwrap_err();
+    assert_eq!(refusal.to_string(), "another recovery has started");
+
+    scene.kill(&[1]).await;
+    scene.start(1).await;
+    let frozen = scene.nodes[&1].rooms();
+    let says_so = || frozen.cluster.readiness().reason.contains("repeat `flotilla cluster recover`");
+    eventually("the node reports the interrupted recovery", says_so).await;
+
+    scene.recover(2, json!({ "lost": [3] })).await;
+    scene.continues(partition).await;
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
+    let mut scene = Scene::new(4).await;
+    scene.v1(1).await.expect(200, "POST /v1/queues", &json!({ "name": "jobs" })).await;
+    eventually("all nodes know the queue", || scene.all(|rooms| rooms.image().topic("jobs").is_some())).await;
+    let placed = scene.nodes[&1].rooms().image().topic("jobs").unwrap().partitions[0].nodes();
+    let lost = Vec::from_iter(placed.iter().map(|node| node.0));
+    scene.kill(&lost).await;
+
+    let survivor = *scene.nodes.keys().next().unwrap();
+    let v1 = scene.v1(survivor).await;
+    v1.refuses(409, RECOVER, &json!({ "lost": lost }), "a replica of jobs-0: add --allow-empty").await;
+    assert!(scene.all(|rooms| rooms.image().nodes.len() == 4 && rooms.cluster.rafts()[0].id() == GroupId::CONTROLLER));
+
+    let report = scene.recover(survivor, json!({ "lost": lost, "allow_empty": true })).await;
+    assert_eq!((&report["logs"][0]["queue"], &report["logs"][0]["outcome"]), (&json!("jobs"), &json!("empty")));
+    v1.expect(200, "POST /v1/messages", &json!({ "routing_key": "jobs", "body": "after" })).await;
+    v1.until("/v1/queues", |queues| queues[0]["standing"]["counts"]["ready"].as_u64() >= Some(1)).await;
+    scene.end().await;
+}
+
+/// Commits an offset for the group `g`, which has no members yet.
+async fn commit(scene: &Scene, partition: PartitionRef, offset: i64) {
+    let name = "orders".to_owned();
+    let offset = Offset { offset, leader_epoch: 1, metadata: String::new(), retention_ms: None, committed_ms: 0, name };
+    let offsets = vec![(TopicPartition { topic: partition.topic, partition: partition.index }, offset)];
+    let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
+    let command = Command::Commit(Commit { who, offsets });
+
+    let until = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        if let Ok(coordinator) = scene.nodes[&1].rooms().groups.coordinator("g").await {
+            let groups = &scene.nodes[&coordinator.0].rooms().groups;
+            if groups.group_command("g", Permit::node(command.clone())).await == Ok(Reply::Done(Ok(()))) {
+                return;
+            }
+        }
+        assert!(Instant::now() < until, "no coordinator accepts the commit");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offset_beyond_the_end_is_moved_back_and_a_forgotten_transaction_is_aborted() {
+    let mut scene = Scene::new(3).await;
+    let partition = scene.topic_on("orders", &[1, 2, 3]).await;
+    commit(&scene, partition, 10).await;
+    let client = Client::new(&scene.nodes[&1].addresses().kafka.to_string());
+    Member::new(client, "g", "orders").await.unwrap().heartbeat().await.unwrap();
+    let has_member = |shard: &CoordinatorMachine| shard.group("g").is_some_and(|group| group.kind.state() != "Empty");
+    let survivor = scene.nodes[&1].rooms().clone();
+    let knows_member = || survivor.cluster.rafts().iter().any(|raft| raft.coordinator(has_member) == Some(true));
+    eventually("the survivor knows the group's member", knows_member).await;
+
+    let mut end = None;
+    for rooms in scene.rooms() {
+        let appended = rooms.log.append(in_transaction(partition, 0, Some(begin()))).await;
+        end = end.or(appended.ok().map(|appended| appended.base_offset + 1));
+    }
+    let end = end.expect("the leader accepts the transaction");
+    scene.replicated(partition, end).await;
+    scene.all_ready().await;
+    scene.kill(&[2, 3]).await;
+
+    let report = scene.recover(1, json!({ "lost": [2, 3] })).await;
+    let moved = json!([{ "group": "g", "topic": "orders", "partition": 0, "before": 10, "after": end }]);
+    assert_eq!(report["offsets"], moved);
+    assert_eq!(report["transactions"], json!([{ "id": null, "topic": "orders", "partition": 0, "committed": false }]));
+    let group = scene.v1(1).await.get("/v1/groups/g").await;
+    assert_eq!(column(&group["partitions"], "/committed"), json!([end]));
+    scene.end().await;
+}
+
+/// The status of a request for the recovery from the loss of the nodes 2 and 3. `login` is in the form of HTTP Basic.
+async fn recover_as(node: &Node, login: &str) -> u16 {
+    let body = json!({ "lost": [2, 3] }).to_string();
+    let head = format!("{RECOVER} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAuthorization: Basic {login}");
+    let request = format!("{head}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    ask(node.addresses().admin, &request).await.0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_administrator_recovers_a_secure_cluster_through_a_frozen_and_restarted_survivor() {
+    const ANN: &str = "YW5uOnBlbmNpbA==";
+    const BOB: &str = "Ym9iOnBlbmNpbA==";
+    const ANN_WITH_WRONG_PASSWORD: &str = "YW5uOndyb25n";
+
+    let mut scene = Scene::new(3).await;
+    eventually("the cluster can store users", || scene.all(|rooms| rooms.image().settings.has(Level::V4))).await;
+    let cluster = scene.nodes[&1].rooms().cluster.clone();
+    let owner = Caller::owner();
+    for (name, role) in [("ann", Role::Admin), ("bob", Role::Operator)] {
+        let tags = Some([role.tag().to_owned()].into());
+        let password = Some(passwords::keys_of("pencil").await.unwrap());
+        let user = UserChange { name: name.to_owned(), tags, password, ..UserChange::default() };
+        cluster.secure_one(&owner, SecurityChange::PutUser(user)).await.unwrap();
+    }
+    cluster.make_authority(&owner).await.unwrap();
+    cluster.secure_one(&owner, SecurityChange::RequireLogin(true)).await.unwrap();
+    scene.kill(&[2, 3]).await;
+    cluster.ask(NodeId(1), TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze }).await.unwrap();
+    drop(cluster);
+    scene.kill(&[1]).await;
+    scene.start(1).await;
+
+    let survivor = &scene.nodes[&1];
+    eventually("the survivor can serve TLS", || survivor.rooms().access.has_certificate()).await;
+    // The node cannot confirm that its users are current, so it may not call the password wrong.
+    assert!(matches!(recover_as(survivor, ANN_WITH_WRONG_PASSWORD).await, 401 | 503));
+    assert_eq!(recover_as(survivor, BOB).await, 403);
+    assert_eq!(recover_as(survivor, ANN).await, 200);
+    ready(survivor.rooms()).await;
+    scene.end().await;
+}
