@@ -1,4 +1,4 @@
-//! Whole nodes in the test's process. These tests share one program, so that the server is linked once.
+//! Whole nodes, mostly in the test's process. These tests share one program, so that the server is linked once.
 mod amqp;
 mod cluster;
 mod kafka;
@@ -7,6 +7,7 @@ mod line;
 mod nats;
 mod queues;
 mod redis;
+mod released;
 mod strict;
 mod support;
 mod throttled;

@@ -1,7 +1,7 @@
 //! A restored backup shows clients the same data as the stored folders, whether this build or an earlier one made it.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::sync::PoisonError;
 
 use harness::{Server, Servers, binary, repository};
@@ -77,16 +77,20 @@ pub fn unpack(archive: &str) -> TempDir {
 
 /// Runs a command in `folder` as an administrator, and returns its warnings.
 pub fn command(open: &Open, line: &str, folder: &Path) -> String {
+    let output = attempt(open, line, folder);
+    succeeded(line, &output);
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Like [`command`], for a command that may fail.
+pub fn attempt(open: &Open, line: &str, folder: &Path) -> Output {
     let token = open.servers.home.path().join("token");
     std::fs::write(&token, TOKEN).expect("a file");
     let mut command = Command::new(binary());
     command.args(line.split(' ')).current_dir(folder).env("FLOTILLA_TOKEN_FILE", token);
     command.env("FLOTILLA_BOOTSTRAP", open.servers.bootstrap());
     command.env("FLOTILLA_ADMIN", open.servers.addresses(Server::admin));
-
-    let output = command.output().expect("the program starts");
-    succeeded(line, &output);
-    String::from_utf8_lossy(&output.stderr).into_owned()
+    command.output().expect("the program starts")
 }
 
 /// Takes an administrator's backup of a cluster that runs on a copy of `set`.

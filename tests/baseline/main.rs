@@ -8,6 +8,7 @@ mod backups;
 mod expiry;
 mod init;
 mod make;
+mod recovery;
 mod set;
 mod told;
 

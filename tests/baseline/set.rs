@@ -93,8 +93,7 @@ impl Open {
 
     /// Like [`Self::copy_on`], with servers that the caller has prepared.
     pub fn unpack(servers: Servers, archive: &Path, day: i64) -> Self {
-        let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(servers.home.path()).output();
-        succeeded("tar", &unpacked.expect("tar runs"));
+        extract(&servers, archive);
         Self::start(servers, day)
     }
 
@@ -140,6 +139,12 @@ impl Open {
             assert!(started.elapsed() < SAME_WITHIN, "{} differences:\n{first}", lacking.len());
         }
     }
+}
+
+/// Puts the directories of an archive in place.
+pub fn extract(servers: &Servers, archive: &Path) {
+    let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(servers.home.path()).output();
+    succeeded("tar", &unpacked.expect("tar runs"));
 }
 
 /// Gives the nodes what the programs in `client` need: all ports, the admin token, an issuer of tokens, and clocks that

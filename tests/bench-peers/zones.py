@@ -1,4 +1,4 @@
-"""Three hosts in the private network of tests/deploy/common.py, with a delay between them.
+"""Hosts in the private network of tests/deploy/common.py, with a delay between them.
 
 The hosts send packets for each other to the bridge, which routes them through delay.c. Clients run beside the bridge,
 and reach every host without a delay. Import this module only inside the benchmark's own namespaces.
@@ -25,13 +25,13 @@ TCP_INFO_RTT = struct.Struct("68xI")
 class Zones:
     """Leaves the machine's network. The hosts and the delay end with this process."""
 
-    def __init__(self, round_trip_ms: int) -> None:
+    def __init__(self, round_trip_ms: int, hosts: int = NODES) -> None:
         isolate()
         # A delayed packet comes from another device than its source address suggests.
         for setting, value in {"ip_forward": 1, "conf/all/rp_filter": 0, "conf/default/rp_filter": 0}.items():
             Path("/proc/sys/net/ipv4", setting).write_text(str(value))
 
-        self.hosts = tuple(add_host(node) for node in range(1, NODES + 1))
+        self.hosts = tuple(add_host(node) for node in range(1, hosts + 1))
         for host in self.hosts:
             routes = [f"route add {other} via {BRIDGE}" for other in self.hosts if other != host]
             run("ip", "-n", host, "-batch", "-", input="\n".join(routes))

@@ -11,6 +11,8 @@ mod escapes;
 mod group;
 mod kinds;
 mod node;
+mod node_add;
+mod operation;
 mod queue;
 mod quota;
 mod records;

@@ -6,6 +6,7 @@ mod closed;
 mod closing;
 mod endurance;
 mod late_end;
+mod lifecycle;
 mod messages;
 mod migrate;
 mod nats;

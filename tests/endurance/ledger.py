@@ -70,6 +70,13 @@ class Ledger:
         with self.lock:
             return next(iter(self.owed[reader].values()), before) < before
 
+    def excuse(self, reader: str, numbers: set[int]) -> None:
+        """Allows these messages to be missing, even if their acknowledgement is recorded later."""
+        with self.lock:
+            self.unread[reader] -= numbers
+            for number in numbers:
+                self.owed[reader].pop(number, None)
+
     def take_lost(self, reader: str, before: float) -> list[int]:
         with self.lock:
             lost = [number for number, acknowledged in self.owed[reader].items() if acknowledged < before]

@@ -22,7 +22,6 @@ from harness import Flotilla, new_file, new_path, until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-HOST = "127.0.0.1"
 NODES = (1, 2, 3)
 # This node is never restarted, because a restart would hide a leak.
 SURVIVOR = 1
@@ -49,21 +48,26 @@ CONFIGS = {
 
 
 class Testbed(Flotilla):
+    retention_s = RETENTION_S
+
     def __init__(self, settings: list[str]) -> None:
         self.terminated_pids: list[int] = []
         self.archive = new_path("archive")
         self.archive_key = new_file("archive.key", os.urandom(32).hex())
         archive = (f"archive.to={self.archive}", f"archive.key_file={self.archive_key}")
         super().__init__(len(NODES), secure=True, settings=(*SETTINGS, *archive, *settings))
-        self.tls = ssl.create_default_context(cafile=self.ca)
+        self.prepare_tls()
         # SCRAM would take much of the clients' CPU time, so only the admin clients use it.
         self.kafka_config["sasl.mechanism"] = "PLAIN"
+        self.cli("cluster", "config", "set", *(f"{key}={value}" for key, value in CONFIGS.items()))
+        self.cli("archive", "on", "--every=30s", f"--keep={RETENTION_S // 2}s")
+
+    def prepare_tls(self) -> None:
+        self.tls = ssl.create_default_context(cafile=self.ca)
         # Otherwise, redis-py parses all the system's certificates for each connection.
         os.environ["SSL_CERT_FILE"] = self.ca
         # nats-py causes a warning whenever a TLS connection ends.
         logging.getLogger("asyncio").setLevel(logging.ERROR)
-        self.cli("cluster", "config", "set", *(f"{key}={value}" for key, value in CONFIGS.items()))
-        self.cli("archive", "on", "--every=30s", f"--keep={RETENTION_S // 2}s")
 
     def check(self) -> None:
         assert self.child.poll() is None, "flotilla dev has exited"
@@ -94,13 +98,15 @@ class Testbed(Flotilla):
         time.sleep(FAULT_S)
         self.control("restart", *nodes)
 
-    def port(self, listener: str, node: int | None = None) -> int:
-        return int(self.nodes[(node or random.choice(NODES)) - 1][listener].rpartition(":")[2])
+    def address(self, listener: str, node: int | None = None) -> tuple[str, int]:
+        chosen = self.nodes[node - 1] if node else random.choice(self.nodes)
+        host, _, port = chosen[listener].rpartition("/")[2].rpartition(":")
+        return host, int(port)
 
     def metrics(self, node: int) -> str:
         login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
-        port = self.port("admin", node)
-        with closing(HTTPSConnection(HOST, port, timeout=REQUEST_TIMEOUT_S, context=self.tls)) as connection:
+        host, port = self.address("admin", node)
+        with closing(HTTPSConnection(host, port, timeout=REQUEST_TIMEOUT_S, context=self.tls)) as connection:
             connection.request("GET", "/metrics", headers={"Authorization": f"Basic {login}"})
             response = connection.getresponse()
             if response.status != 200:
@@ -123,7 +129,8 @@ class Testbed(Flotilla):
 
     @contextmanager
     def amqp(self) -> Iterator[Any]:
-        parameters = pika.ConnectionParameters(HOST, self.port("amqp"), ssl_options=pika.SSLOptions(self.tls, HOST),
+        host, port = self.address("amqp")
+        parameters = pika.ConnectionParameters(host, port, ssl_options=pika.SSLOptions(self.tls, host),
                                                credentials=pika.PlainCredentials(self.user, self.password))
         with pika.BlockingConnection(parameters) as connection:
             channel = connection.channel()
@@ -131,7 +138,7 @@ class Testbed(Flotilla):
             yield channel
 
     def redis(self) -> Any:
-        return redis.Redis(HOST, self.port("redis"), username=self.user, password=self.password, protocol=2, ssl=True,
+        return redis.Redis(*self.address("redis"), username=self.user, password=self.password, protocol=2, ssl=True,
                            ssl_ca_certs=self.ca, socket_timeout=REQUEST_TIMEOUT_S, retry=Retry(NoBackoff(), 0))
 
     @contextmanager
@@ -141,9 +148,10 @@ class Testbed(Flotilla):
         async def ignore(_: Exception) -> None:
             """The request that fails reports the error."""
 
+        host, port = self.address("nats")
         with asyncio.Runner() as runner:
             client = runner.run(nats.connect(
-                f"nats://{HOST}:{self.port('nats')}", user=self.user, password=self.password, tls=self.tls,
+                f"nats://{host}:{port}", user=self.user, password=self.password, tls=self.tls,
                 allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0, error_cb=ignore))
             try:
                 yield client, runner.run

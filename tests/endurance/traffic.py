@@ -14,7 +14,7 @@ from itertools import count
 import pika
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, AcknowledgeType, KafkaError, KafkaException, TopicPartition
 from ledger import LATE, LIVE, READERS, Ledger, payload
-from testbed import EXPIRY_S, REQUEST_TIMEOUT_S, RETENTION_S, Testbed, produce
+from testbed import EXPIRY_S, REQUEST_TIMEOUT_S, Testbed, produce
 
 Session = Generator[None, None, None]
 PARTITIONS = 3
@@ -187,7 +187,7 @@ class Redis(Traffic):
                 with self.ledger.writing(1) as [body]:
                     words = [self.log, "IDMP", producer, new_id(), *trim, "*", "body", body]
                     entry = client.execute_command("XADD", *words)
-                trim = ["MINID", "~", int(entry.partition(b"-")[0]) - RETENTION_S * 1000]
+                trim = ["MINID", "~", int(entry.partition(b"-")[0]) - self.cluster.retention_s * 1000]
                 yield
 
     def read(self, reader: str) -> Session:
@@ -216,8 +216,8 @@ class JetStream(Traffic):
     def create(self) -> None:
         with self.cluster.nats() as (client, wait):
             streams = client.jetstream(timeout=REQUEST_TIMEOUT_S)
-            wait(streams.add_stream(name=self.log, subjects=[f"{self.log}.*"], max_age=RETENTION_S, num_replicas=3,
-                                    duplicate_window=EXPIRY_S))
+            wait(streams.add_stream(name=self.log, subjects=[f"{self.log}.*"], max_age=self.cluster.retention_s,
+                                    num_replicas=3, duplicate_window=EXPIRY_S))
             for reader in READERS:
                 wait(streams.add_consumer(self.log, durable_name=reader, ack_policy="explicit", ack_wait=10))
 

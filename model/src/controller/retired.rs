@@ -38,6 +38,11 @@ impl Retirements {
         self.known.iter().any(|retired| (retired.node, retired.store) == (node, store))
     }
 
+    /// The ids of the latest removed nodes.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.known.iter().map(|retired| retired.node)
+    }
+
     /// Whether a node with this id was removed.
     pub(super) fn has_node(&self, node: NodeId) -> bool {
         self.known.iter().any(|retired| retired.node == node)

@@ -26,6 +26,10 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required = true)]
     pub founders_missing: usize,
+    /// The highest id of a registered or removed node.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub highest_node_id: u32,
     /// Pairs of replicas of the controller or of a coordinator shard that were found to differ.
     #[serde(default)]
     pub differences: Vec<Difference>,
@@ -112,6 +116,8 @@ struct PartitionView {
 pub fn cluster(rooms: &Rooms) -> Cluster {
     let topics = topics(rooms);
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
+    let image = rooms.image();
+    let used_ids = image.nodes.keys().copied().chain(image.retired.nodes());
     Cluster {
         cluster_id: rooms.cluster_id(),
         node_id: rooms.node_id().0,
@@ -120,6 +126,7 @@ pub fn cluster(rooms: &Rooms) -> Cluster {
         partitions: partitions().count(),
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
         founders_missing: rooms.monitor.founders_missing(),
+        highest_node_id: used_ids.max().map_or(0, |node| node.0),
         differences: rooms.cluster.differences(),
         forks: rooms.cluster.forks(),
         nodes: rooms.cluster.nodes(),

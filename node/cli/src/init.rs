@@ -5,10 +5,13 @@
 //! validated before any file is written. The configurations are written last, so an interrupted run cannot leave a
 //! cluster whose password is lost.
 
+pub(crate) mod add;
+mod draft;
 mod hosts;
 mod secrets;
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
@@ -124,9 +127,7 @@ impl Options {
         let mut seeds = self.addresses(self.ports.peer);
         seeds.truncate(INITIAL_NODES_MAX);
         let is_initial_node = id <= seeds.len();
-        // Nodes on loopback addresses share this machine.
-        let data =
-            if host.is_loopback() { directory.join(format!("node-{id}")) } else { PathBuf::from("/var/lib/flotilla") };
+        let data = if host.is_loopback() { trial_data(directory, id) } else { PathBuf::from("/var/lib/flotilla") };
 
         let mut lines = vec![
             "# Written by `flotilla init`. This file contains secrets.".to_owned(),
@@ -168,9 +169,8 @@ impl Options {
         } else {
             format!(
                 "Open port {peer} between the hosts, and ports {kafka}, {amqp}, {redis}, {nats} and {http} for clients.
-   On each host, install the Flotilla package, copy its configuration file, and start the node. For node 1:
-     sudo install -D -g flotilla -m 640 node1.toml /etc/flotilla/node.toml && rm node1.toml
-     sudo systemctl enable --now flotilla"
+   On each host, install the Flotilla package, copy its configuration file, and start the node. For node 1:{}",
+                install_commands("node1.toml")
             )
         };
         format!(
@@ -191,8 +191,22 @@ Otherwise, the first password and CA become valid again if all nodes lose their 
     }
 }
 
-fn config_file(id: usize) -> String {
+fn config_file(id: impl Display) -> String {
     format!("node{id}.toml")
+}
+
+/// The data directory of a node on a loopback address, which shares this machine with the other nodes.
+fn trial_data(directory: &Path, id: impl Display) -> PathBuf {
+    directory.join(format!("node-{id}"))
+}
+
+/// The commands that start the packaged node with the configuration `file`. Each begins a new, indented line.
+fn install_commands(file: &str) -> String {
+    format!(
+        "
+     sudo install -D -g flotilla -m 640 {file} /etc/flotilla/node.toml && rm {file}
+     sudo systemctl enable --now flotilla"
+    )
 }
 
 pub(crate) fn shell_word(path: &Path) -> String {

@@ -107,7 +107,7 @@ enum Command {
     Transaction(Noun<transaction::Verb>),
     /// Cluster status and settings: info, health, can-stop, config, features, streams, recover
     Cluster(Noun<cluster::Verb>),
-    /// Nodes: ls, describe, drain, undrain, decommission, recommission, rm
+    /// Nodes: ls, describe, add, drain, undrain, decommission, recommission, rm
     Node(Noun<node::Verb>),
     /// Replicas of a partition: describe, move
     Partition(Noun<partition::Verb>),

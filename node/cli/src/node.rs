@@ -1,4 +1,4 @@
-//! `flotilla node ls|describe|drain|undrain|decommission|recommission|rm`: shows nodes, and moves work off them.
+//! `flotilla node ls|describe|add|drain|undrain|decommission|recommission|rm`: shows nodes, and moves work off them.
 
 mod show;
 
@@ -10,6 +10,7 @@ use node_admin::views::{Begun, Leaving};
 use node_core::cluster::NodeReport;
 use serde_json::json;
 
+use super::init::add;
 use super::operation;
 use super::output::{Format, print};
 use super::{context, delete, get, post};
@@ -25,6 +26,11 @@ pub enum Verb {
         /// Node id [default: all nodes]
         node: Option<u32>,
     },
+    /// Write the configuration file of a new node, which joins the cluster when it starts
+    #[command(after_help = "Examples:
+  flotilla node add node4 --like prod/node1.toml
+  flotilla node add 10.0.0.4 --like node1.toml --rack b --out new.toml")]
+    Add(add::Options),
     /// Move all partition leadership off a node before you stop it. Fails if a partition would lose its quorum
     #[command(after_help = "Examples:\n  flotilla node drain 2 --watch")]
     Drain(Taking),
@@ -78,6 +84,7 @@ pub async fn run(address: &str, format: Format, verb: Verb) -> anyhow::Result<Ex
             Ok(ExitCode::SUCCESS)
         }
         Verb::Describe { node } => describe(address, node, format).await,
+        Verb::Add(options) => add::run(address, &options, format).await,
         Verb::Drain(taking) => take(address, "drain", &taking, format).await,
         Verb::Decommission(taking) => take(address, "decommission", &taking, format).await,
         Verb::Rm { node, dry_run } => {

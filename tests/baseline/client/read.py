@@ -312,4 +312,5 @@ def everything() -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    json.dump(everything(), sys.stdout, indent=1, sort_keys=True)
+    reading = {"topics": topics()} if sys.argv[1:] == ["topics"] else everything()
+    json.dump(reading, sys.stdout, indent=1, sort_keys=True)

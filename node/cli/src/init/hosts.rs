@@ -1,4 +1,4 @@
-//! The values of `--hosts`. Never resolves a name, because the machines may not exist yet.
+//! The hosts of new nodes. Never resolves a name, because the machines may not exist yet.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -40,6 +40,22 @@ impl Host {
     pub fn is_loopback(&self) -> bool {
         self.bind.is_loopback()
     }
+
+    /// Whether both are the same host, as far as their names tell.
+    pub fn is(&self, other: &Self) -> bool {
+        self.name == other.name || (self.is_loopback() && self.bind == other.bind)
+    }
+
+    /// Fails if only one of the two is a loopback address.
+    pub fn check_reaches(&self, other: &Self) -> anyhow::Result<()> {
+        ensure!(
+            self.is_loopback() == other.is_loopback(),
+            "{} and {} cannot reach each other, because one of them is a loopback address",
+            self.name,
+            other.name
+        );
+        Ok(())
+    }
 }
 
 /// Whether TLS clients accept `name` in a certificate. A numeric last label indicates a mistyped IP address.
@@ -57,15 +73,10 @@ fn is_dns_name(name: &str) -> bool {
 pub(super) fn check(hosts: &[Host]) -> anyhow::Result<()> {
     for (position, host) in hosts.iter().enumerate() {
         for earlier in &hosts[..position] {
-            if earlier.name == host.name || (host.is_loopback() && earlier.bind == host.bind) {
+            if earlier.is(host) {
                 bail!("--hosts lists {} twice: give each node its own host, or use `flotilla dev --secure`", host.name);
             }
-            ensure!(
-                earlier.is_loopback() == host.is_loopback(),
-                "{} and {} cannot reach each other, because one of them is a loopback address",
-                earlier.name,
-                host.name
-            );
+            earlier.check_reaches(host)?;
         }
     }
     Ok(())

@@ -1,0 +1,128 @@
+"""A secure cluster whose nodes are 30 ms apart, and the procedures of the manual. Node N runs on host N."""
+
+import re
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+from harness import BINARY, WORK, Process, cli, kafka_login, new_path, report, until
+from testbed import SETTINGS, Testbed
+from zones import Zones, run
+
+ROUND_TRIP_MS = 30
+HOSTS = 7
+PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "nats": 4222, "admin": 9640}
+PEER_PORT = 9740
+# How long the nodes that are about to be lost keep acknowledging writes that the survivors do not get.
+SPLIT_S = 2
+
+
+class Deployment(Testbed):
+    """Has the commands and clients of the testbed, but runs separate servers instead of `flotilla dev`."""
+
+    retention_s = 86_400
+
+    def __init__(self) -> None:
+        zones = Zones(ROUND_TRIP_MS, HOSTS)
+        assert zones.round_trip_ms() >= ROUND_TRIP_MS
+        self.hosts = dict(enumerate(zones.hosts, 1))
+        self.servers: dict[int, Process] = {}
+        self.disks: dict[int, Path] = {}
+
+        self.directory = new_path("prod")
+        cli("init", "--hosts", self.hosts[1], "--out", self.directory)
+        password_file = self.directory / "admin.password"
+        self.user = "admin"
+        self.password = password_file.read_text().strip()
+        self.ca = str(self.directory / "ca.pem")
+        self.prepare_tls()
+        self.client_env = {"FLOTILLA_USER": self.user, "FLOTILLA_PASSWORD_FILE": str(password_file),
+                           "FLOTILLA_CA": self.ca}
+        self.start_empty(1)
+
+    def config(self, node: int) -> Path:
+        return self.directory / f"node{node}.toml"
+
+    def start_empty(self, node: int) -> None:
+        self.disks[node] = new_path(f"disk{node}")
+        self.servers[node] = Process(f"node{node}", [
+            "ip", "netns", "exec", self.hosts[node], BINARY, "server", "--config", self.config(node),
+            "--data", self.disks[node], "--nodes-on-machine=5", *(f"--set={setting}" for setting in SETTINGS),
+        ])
+        self.update_addresses()
+        self.await_health()
+
+    def destroy(self, node: int) -> None:
+        self.servers[node].check()
+        self.servers.pop(node).kill()
+        shutil.rmtree(self.disks.pop(node))
+        self.update_addresses()
+
+    def update_addresses(self) -> None:
+        """Points new clients and commands at the running nodes."""
+        self.nodes = [{name: f"{self.hosts[node]}:{port}" for name, port in PORTS.items()} for node in self.servers]
+        bootstrap = ",".join(node["kafka"] for node in self.nodes)
+        self.client_env |= {"FLOTILLA_BOOTSTRAP": bootstrap,
+                            "FLOTILLA_ADMIN": ",".join(node["admin"] for node in self.nodes)}
+        self.kafka_config = {"bootstrap.servers": bootstrap, "log_level": 0,
+                             **kafka_login(self.user, self.password, self.ca)}
+
+    def await_health(self) -> None:
+        """Waits until exactly the running nodes are ready, and no replica is being copied."""
+
+        def is_settled() -> bool:
+            health = self.json("cluster", "health")
+            if not health["healthy"] or health["nodes_ready"] != sorted(self.servers):
+                return False
+            is_lagging = any("out of sync" in warning for warning in health["warnings"])
+            return not is_lagging and not re.search("running|not part of an operation", self.cli("operation", "ls"))
+
+        until(f"the nodes {sorted(self.servers)} are healthy", is_settled)
+
+    def add(self, *nodes: int) -> None:
+        for node in nodes:
+            like = self.config(min(self.servers))
+            self.cli("node", "add", self.hosts[node], "--like", like)
+            assert self.config(node).exists(), f"the new node did not get the unused id {node}"
+            self.start_empty(node)
+
+    def list_as_seeds(self, *nodes: int) -> None:
+        seeds = [f"{self.hosts[node]}:{PEER_PORT}" for node in nodes]
+        for node in self.servers:
+            self.config(node).write_text(re.sub(r"(?m)^seeds = .*", f"seeds = {seeds}", self.config(node).read_text()))
+
+    def replicate(self, topics: list[str]) -> None:
+        for topic in topics:
+            self.cli("topic", "alter", topic, "--replication=3", "--wait")
+        self.await_health()
+
+    def replace_disk(self, node: int) -> None:
+        self.cli("cluster", "can-stop", node, "--wait")
+        self.destroy(node)
+        self.start_empty(node)
+
+    def remove(self, node: int) -> None:
+        self.cli("node", "decommission", node, "--watch")
+        self.destroy(node)
+        until(f"node {node} is removed", lambda: self.attempt("node", "rm", node).returncode == 0)
+        self.await_health()
+
+    def lose(self, *nodes: int) -> None:
+        """Cuts the nodes off from the others, and then destroys them. Clients reach them until the end."""
+        routes = [f"route replace blackhole {self.hosts[other]}" for other in self.servers if other not in nodes]
+        for node in nodes:
+            run("ip", "-n", self.hosts[node], "-batch", "-", input="\n".join(routes))
+        time.sleep(SPLIT_S)
+        for node in nodes:
+            self.destroy(node)
+
+    def recover(self, *lost: int) -> Any:
+        """Returns the report of the recovery."""
+        words = ("cluster", "recover", "--lost", ",".join(map(str, lost)))
+        until("the recovery can be planned", lambda: self.attempt(*words).returncode == 0)
+        result = self.json(*words, "--yes")
+        assert result and result["state"] == "recovered", f"the recovery failed: see {WORK}/commands.log"
+        report(f"the nodes {list(lost)} are lost, and the cluster is recovered")
+        self.await_health()
+        return result
