@@ -9,7 +9,7 @@ PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
 
-.PHONY: dev build build-times package image manifests release check unit test test-rest test-all test-upgrade test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-headlines bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
+.PHONY: dev build build-times package image manifests release check unit test test-rest test-all test-upgrade test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-headlines bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-lifecycle sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
 # Prepares a clone for plain `cargo build`, `cargo test` and `cargo run`.
 bootstrap: rocksdb
@@ -184,6 +184,10 @@ endurance: $(if $(BINARY),,build)
 SIM = cargo run $(SIMULATION) --
 sim:
 	$(SIM) run --seeds $(or $(SEEDS),1..60) $(ARGS)
+
+# Operators add, replace and remove nodes. For one seed, add ARGS=--lifecycle to sim-seed or sim-shrink.
+sim-lifecycle:
+	$(SIM) run --lifecycle --seeds $(or $(SEEDS),1..60) $(ARGS)
 
 sim-build:
 	cargo test $(SIMULATION) --no-run

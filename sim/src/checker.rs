@@ -118,9 +118,9 @@ use model::ReplicaId;
 use crate::history::History;
 
 /// The most that a node adds to its wait for a silent one, after heartbeats have come late.
-const SLACK: Duration = Duration::from_secs(5);
+pub const SLACK: Duration = Duration::from_secs(5);
 /// How often a node has stood still before [`SLACK`] counts.
-const PAUSES_MIN: usize = 3;
+pub const PAUSES_MIN: usize = 3;
 
 /// A promise: its name (the invariant's, see docs) and the violations that `history` shows.
 pub type Checker = (&'static str, fn(&History) -> Vec<String>);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::SimClock;
-use crate::disk::Disks;
 use crate::issuers::SimIssuers;
 use crate::kernel::{self, Call, SimNet};
 use crate::net::Network;
@@ -22,8 +21,8 @@ use node_core::config::{
     Secret, Storage,
 };
 use node_core::rooms::Rooms;
-use node_core::seams::Seams;
 use node_core::seams::formats::Formats;
+use node_core::seams::{EngineFactory, Seams};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -73,7 +72,8 @@ impl View {
 }
 
 pub struct Machine {
-    pub node: u32,
+    /// The number of its host. That is also its node id, unless [`Machine::start_on`] configures another.
+    pub host: u32,
     /// Whether its processes open the NATS door.
     pub has_nats: bool,
     pub rack: Option<&'static str>,
@@ -97,20 +97,20 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Machine `node` with its kernel on a host of `sim`; no process runs yet.
-    pub fn new(sim: &mut turmoil::Sim<'static>, node: u32, network: &Network, disks: &Disks) -> Self {
+    /// A machine with its kernel on the host `number` of `sim`; no process runs yet.
+    pub fn new(sim: &mut turmoil::Sim<'static>, number: u32, network: &Network, disk: Arc<dyn EngineFactory>) -> Self {
         let (calls, receiver) = mpsc::channel::<Call>(CALLS);
         let (receiver, served) = (RefCell::new(Some(receiver)), network.clone());
-        sim.host(host(node), move || {
+        sim.host(host(number), move || {
             let receiver = receiver.borrow_mut().take().expect("hosts never crash: machines do, in `world`");
-            kernel::run(node, served.clone(), receiver)
+            kernel::run(number, served.clone(), receiver)
         });
-        network.name(sim.lookup(host(node)), node);
+        network.name(sim.lookup(host(number)), number);
         let clock = SimClock::default();
         let (net, formats) = (Arc::new(SimNet(calls)), Formats::OURS);
-        let seams = Seams { net, clock: Arc::new(clock.clone()), engine: disks.of(node), formats };
+        let seams = Seams { net, clock: Arc::new(clock.clone()), engine: disk, formats };
         Self {
-            node,
+            host: number,
             has_nats: false,
             rack: None,
             has_issuers: false,
@@ -144,7 +144,7 @@ impl Machine {
     pub fn view(&self) -> View {
         let rooms = self.process.as_ref().and_then(Process::rooms);
         let runtime = self.process.as_ref().map(Process::runtime);
-        View { node: self.node, state: self.state(), rooms, reads: self.seams.formats.storage, runtime }
+        View { node: self.host, state: self.state(), rooms, reads: self.seams.formats.storage, runtime }
     }
 
     /// Installs another build for the next start. Returns whether the build changed.
@@ -161,7 +161,7 @@ impl Machine {
     pub fn archive_to(&mut self, objects: &SimObjects) {
         self.archive.to = Some(ArchivePlace::Folder(PathBuf::from("/simulated-archive")));
         self.scrub_interval = objects.scrub_interval();
-        self.seams.engine = objects.beside(self.seams.engine.clone(), self.node);
+        self.seams.engine = objects.beside(self.seams.engine.clone(), self.host);
     }
 
     /// Makes the next processes accept the tokens of `issuers`.
@@ -179,18 +179,29 @@ impl Machine {
     pub fn start_with(&mut self, adjust: fn(&mut Config)) -> bool {
         let start = self.process.is_none();
         if start {
-            self.seams.formats = self.formats;
-            self.member = true;
-            let mut config = Config { rack: self.rack.map(str::to_owned), ..config(self.node, self.secrets) };
+            let mut config = Config { rack: self.rack.map(str::to_owned), ..config(self.host, self.secrets) };
             adjust(&mut config);
             let archive = self.archive.clone();
             let mut extras = Extras { archive, archive_scrub_interval: self.scrub_interval, ..extras(self.has_nats) };
             if self.has_issuers {
                 extras.oauth = SimIssuers::settings();
             }
-            self.process = Some(Process::start(config, extras, self.seams.clone()));
+            self.launch(config, extras);
         }
         start
+    }
+
+    /// Starts a process with any disk and any settings. The machine must be down.
+    pub fn start_on(&mut self, disk: Arc<dyn EngineFactory>, config: Config, extras: Extras) {
+        assert!(self.process.is_none(), "host {} already runs a process", self.host);
+        self.seams.engine = disk;
+        self.launch(config, extras);
+    }
+
+    fn launch(&mut self, config: Config, extras: Extras) {
+        self.seams.formats = self.formats;
+        self.member = true;
+        self.process = Some(Process::start(config, extras, self.seams.clone()));
     }
 
     /// Ends the process at once. False if there is none.
@@ -270,7 +281,8 @@ fn extras(has_nats: bool) -> Extras {
     }
 }
 
-fn config(id: u32, secrets: [&str; 2]) -> Config {
+/// The settings of node `id` on the host of the same number.
+pub fn config(id: u32, secrets: [&str; 2]) -> Config {
     let [secret, secret_accepted] = secrets.map(Secret::new);
     let listener = |port, advertise| Listener { bind: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)), advertise };
     Config {

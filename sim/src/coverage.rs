@@ -14,6 +14,8 @@ pub struct Coverage {
     pub faults: BTreeMap<String, u64>,
     /// By fault, by state.
     pub met: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The columns of `met` are other events instead of states, as in the lifecycle simulation.
+    pub has_pairs: bool,
 }
 
 /// The states that are told apart, the columns of the table. Several may hold at a time, `steady` only alone.
@@ -138,15 +140,26 @@ pub const SOMETIMES: &[&str] = &[
 impl Coverage {
     /// `fault` had an effect while all of `states` held.
     pub fn met(&mut self, fault: &Fault, states: &[&str]) {
-        *self.faults.entry(fault.kind()).or_default() += 1;
-        let row = self.met.entry(fault.kind()).or_default();
-        for state in states {
-            *row.entry((*state).to_owned()).or_default() += 1;
+        self.count(fault.kind(), states);
+    }
+
+    /// The lifecycle event `name` had an effect, and overlapped with the events `others`.
+    pub fn overlapped(&mut self, name: &str, others: &[&str]) {
+        self.has_pairs = true;
+        self.count(name.to_owned(), others);
+    }
+
+    fn count(&mut self, name: String, columns: &[&str]) {
+        *self.faults.entry(name.clone()).or_default() += 1;
+        let row = self.met.entry(name).or_default();
+        for column in columns {
+            *row.entry((*column).to_owned()).or_default() += 1;
         }
     }
 
     /// Adds what another run met.
     pub fn add(&mut self, other: &Coverage) {
+        self.has_pairs |= other.has_pairs;
         for (fault, count) in &other.faults {
             *self.faults.entry(fault.clone()).or_default() += count;
         }
@@ -160,16 +173,34 @@ impl Coverage {
 
     /// The table: one line per fault with its total, and one column per state. A dot means never.
     pub fn table(&self) -> String {
+        if self.has_pairs {
+            return self.table_of_pairs();
+        }
         let mut text = format!("{:<14} {:>7}", "fault", "times");
         STATES.iter().for_each(|state| text += &format!(" {state:>12}"));
         for (fault, total) in &self.faults {
             text += &format!("\n{fault:<14} {total:>7}");
             for state in STATES {
-                let count = self.met.get(fault).and_then(|row| row.get(*state));
-                text += &format!(" {:>12}", count.map_or(".".to_owned(), u64::to_string));
+                text += &format!(" {:>12}", self.cell(fault, state));
             }
         }
         text
+    }
+
+    /// One line and one column per event. A column has the number of its event's line.
+    fn table_of_pairs(&self) -> String {
+        let mut text = format!("{:<21} {:>6}", "event", "times");
+        (1..=self.faults.len()).for_each(|number| text += &format!(" {number:>4}"));
+        for (index, (event, total)) in self.faults.iter().enumerate() {
+            text += &format!("\n{:>2} {event:<18} {total:>6}", index + 1);
+            self.faults.keys().for_each(|other| text += &format!(" {:>4}", self.cell(event, other)));
+        }
+        text
+    }
+
+    fn cell(&self, row: &str, column: &str) -> String {
+        let count = self.met.get(row).and_then(|cells| cells.get(column));
+        count.map_or(".".to_owned(), u64::to_string)
     }
 }
 

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::draw::DrawOptions;
 use crate::report::Report;
 use crate::trial::{Outcome, Trial};
 
@@ -15,11 +16,12 @@ use crate::trial::{Outcome, Trial};
 const BEFORE: usize = 5;
 
 /// Runs each seed twice; fails if two runs differ, or break a promise.
-pub async fn run(seeds: RangeInclusive<u64>) -> ExitCode {
+pub async fn run(seeds: RangeInclusive<u64>, draw: &DrawOptions) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for seed in seeds {
         let logs = ["a", "b"].map(|run| log_path(seed, run));
-        match run_twice(seed, &logs).await {
+        let base = Trial { options: Vec::from_iter(draw.argument()), ..Trial::of(seed) };
+        match run_twice(&base, &logs).await {
             Ok(()) => println!("seed {seed}: two runs, the same events"),
             Err(error) => {
                 code = ExitCode::FAILURE;
@@ -31,8 +33,8 @@ pub async fn run(seeds: RangeInclusive<u64>) -> ExitCode {
     code
 }
 
-async fn run_twice(seed: u64, logs: &[PathBuf; 2]) -> anyhow::Result<()> {
-    let (one, other) = tokio::join!(trial(seed, &logs[0], None), trial(seed, &logs[1], Some("info")));
+async fn run_twice(base: &Trial, logs: &[PathBuf; 2]) -> anyhow::Result<()> {
+    let (one, other) = tokio::join!(trial(base, &logs[0], None), trial(base, &logs[1], Some("info")));
     let (one, other) = (one?, other?);
     if let Some(difference) = first_difference(&logs[0], &logs[1])? {
         anyhow::bail!("two runs differ\n{difference}");
@@ -46,8 +48,8 @@ fn log_path(seed: u64, run: &str) -> PathBuf {
     std::env::temp_dir().join(format!("flotilla-events-{}-{seed}-{run}", std::process::id()))
 }
 
-async fn trial(seed: u64, events: &Path, log: Option<&'static str>) -> anyhow::Result<Report> {
-    match (Trial { events: Some(events.to_owned()), log, ..Trial::of(seed) }).run().await {
+async fn trial(base: &Trial, events: &Path, log: Option<&'static str>) -> anyhow::Result<Report> {
+    match (Trial { events: Some(events.to_owned()), log, ..base.clone() }).run().await {
         Outcome::Ended(report) => Ok(report),
         Outcome::Broken(words) => anyhow::bail!("no verdict: {words}"),
     }

@@ -32,21 +32,28 @@ pub struct Disks {
 
 /// Replicas may store the same entry in different forms, so the checkers compare uncompressed bytes.
 /// An entry with a flipped bit is returned as it is stored, and so differs from the committed entry.
-fn decompressed(entry: (u64, Bytes)) -> (u64, Bytes) {
+pub fn decompressed(entry: (u64, Bytes)) -> (u64, Bytes) {
     let (term, stored) = entry;
     (term, storage::compression::decompress(stored.clone()).unwrap_or(stored))
+}
+
+/// Gives `disk` the times of its reads and fsyncs.
+pub fn with_latency(disk: SimDisk, rng: &mut SmallRng) -> SimDisk {
+    let slowest = rng.random_range(2..25);
+    disk.set_fsync(Duration::from_micros(300), Duration::from_millis(slowest));
+    disk.set_read(READ_MAX);
+    disk
+}
+
+/// The factory through which a node opens `disk`.
+pub fn factory(disk: &SimDisk) -> Arc<dyn EngineFactory> {
+    Arc::new(Factory(disk.clone()))
 }
 
 impl Disks {
     /// `nodes` empty disks with fsync times of their own.
     pub fn new(nodes: u32, rng: &mut SmallRng) -> Self {
-        let disks = (0..nodes).map(|_| {
-            let disk = SimDisk::new(rng.random());
-            let slowest = rng.random_range(2..25);
-            disk.set_fsync(Duration::from_micros(300), Duration::from_millis(slowest));
-            disk.set_read(READ_MAX);
-            disk
-        });
+        let disks = (0..nodes).map(|_| with_latency(SimDisk::new(rng.random()), rng));
         Self { disks: disks.collect(), rng: Arc::new(Mutex::new(SmallRng::seed_from_u64(rng.random()))) }
     }
 
@@ -175,7 +182,7 @@ impl Disks {
 
     /// The factory through which `node` opens its disk.
     pub fn of(&self, node: u32) -> Arc<dyn EngineFactory> {
-        Arc::new(Factory(self.of_node(node).clone()))
+        factory(self.of_node(node))
     }
 }
 

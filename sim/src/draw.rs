@@ -120,6 +120,9 @@ pub struct DrawOptions {
     /// Runs this lasting fault with its own clients, instead of the seed's workloads and faults.
     #[arg(long, value_enum, conflicts_with_all = ["workloads", "old_draw"])]
     pub lasting: Option<LastingFault>,
+    /// Runs the lifecycle simulation, in which operators add, replace and remove nodes.
+    #[arg(long, conflicts_with_all = ["workloads", "old_draw", "lasting"])]
+    pub lifecycle: bool,
 }
 
 impl DrawOptions {
@@ -137,6 +140,9 @@ impl DrawOptions {
     pub fn argument(&self) -> Option<String> {
         if let Some(fault) = self.lasting {
             return fault.to_possible_value().map(|value| format!("--lasting={}", value.get_name()));
+        }
+        if self.lifecycle {
+            return Some("--lifecycle".to_owned());
         }
         if self.old_draw {
             return Some("--old-draw".to_owned());

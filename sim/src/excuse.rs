@@ -1,6 +1,6 @@
 //! Decides whether a fault explains that a node stopped by itself.
 //! Invariant: a failed sync excuses one stop, a full disk excuses stops for a limited time, and only lasting damage
-//! excuses all.
+//! excuses all. A lost disk excuses nothing, because the node continues with an intact, empty directory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Excuses {
             _ => {}
         }
         if let Some(node) = fault.damages() {
-            self.of(node).damaged = true;
+            self.of(node).damaged = !matches!(fault, Fault::DiskLoss { .. });
         }
     }
 
@@ -90,9 +90,11 @@ mod tests {
     }
 
     #[test]
-    fn damage_explains_every_stop() {
+    fn damage_explains_every_stop_until_the_disk_is_replaced() {
         let mut excuses = Excuses::default();
         excuses.note(at(1), &Fault::Truncate { node: NODE });
         assert!(excuses.explain(at(2), NODE) && excuses.explain(at(50), NODE));
+        excuses.note(at(51), &Fault::DiskLoss { node: NODE });
+        assert!(!excuses.explain(at(52), NODE));
     }
 }

@@ -6,6 +6,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::lifecycle::action::Action;
+
 /// One event in the world. A lasting fault has a counterpart that ends it; ending a fault that never began is harmless.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
@@ -94,6 +96,8 @@ pub enum Fault {
     Finalize,
     /// An operator cancels all operations.
     Cancel,
+    /// An event of the lifecycle simulation, whose schedules contain no other faults.
+    Lifecycle(Action),
 }
 
 /// A fault that stays until the clients have been checked. Each has a run of its own, in `world::lasting`.

@@ -395,6 +395,10 @@ impl History {
         &self.story.coverage
     }
 
+    pub fn coverage_mut(&mut self) -> &mut Coverage {
+        &mut self.story.coverage
+    }
+
     /// The story, with one line per event.
     pub fn story(&self) -> &[String] {
         &self.story.lines

@@ -19,6 +19,7 @@ mod fault;
 mod history;
 mod issuers;
 mod kernel;
+mod lifecycle;
 mod lookout;
 mod mutants;
 mod nemesis;
@@ -73,6 +74,8 @@ enum Command {
         /// First and last seed: `1..3`.
         #[arg(long, value_parser = sweep::parse_range)]
         seeds: (u64, u64),
+        #[command(flatten)]
+        draw: draw::DrawOptions,
     },
 }
 
@@ -90,7 +93,9 @@ fn main() -> anyhow::Result<ExitCode> {
             (first..=last).for_each(|seed| println!("{seed} {}", draw::names(&draw::of(seed))));
             Ok(ExitCode::SUCCESS)
         }
-        Command::Determinism { seeds: (first, last) } => many(async { Ok(determinism::run(first..=last).await) }),
+        Command::Determinism { seeds: (first, last), draw } => {
+            many(async { Ok(determinism::run(first..=last, &draw).await) })
+        }
     }
 }
 

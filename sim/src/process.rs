@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// No workload uses the admin port, which would cost more to compile than all other doors.
+/// No workload uses the admin port. The lifecycle simulation calls its routes in memory.
 const DOORS: Doors = Doors {
     admin: None,
     kafka: Some(node_kafka::door),

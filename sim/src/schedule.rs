@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::draw::{self, Workload, Workloads};
 use crate::fault::{Fault, LastingFault, StoreFault};
+use crate::lifecycle::action::Layout;
 use crate::plan::{BEGIN_MS, HEAL_MS};
 
 /// The assumed duration of a fault without an explicit end.
@@ -57,6 +58,9 @@ pub struct Setup {
     /// Applies only to a run with the workload `archive`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_fault: Option<StoreFault>,
+    /// Runs the lifecycle simulation with this cluster, instead of the workloads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifecycle: Option<Layout>,
 }
 
 /// The setup and all acts of a run.
@@ -137,6 +141,9 @@ impl Schedule {
     pub fn summary(&self) -> String {
         if let Some(fault) = self.setup.lasting {
             return format!("schedule of the lasting fault {fault:?}");
+        }
+        if let Some(layout) = &self.setup.lifecycle {
+            return format!("lifecycle schedule of {} acts, with {layout:?}", self.acts.len());
         }
         let damaged = self.damaged().map_or(String::new(), |node| format!(", node {node} damaged for good"));
         let workloads = draw::names(&self.setup.workloads);

@@ -15,7 +15,7 @@ use crate::history::{History, operation};
 use crate::plan::NODES;
 use crate::report::Report;
 use crate::schedule::Schedule;
-use crate::{entropy, mutants, nemesis, world};
+use crate::{entropy, lifecycle, mutants, nemesis, world};
 
 /// The seed to run, and the output to produce.
 #[derive(clap::Args)]
@@ -31,16 +31,16 @@ pub struct Options {
     #[command(flatten)]
     draw: DrawOptions,
     /// Workloads and faults from this file instead of the seed's own.
-    #[arg(long, conflicts_with_all = ["workloads", "old_draw", "lasting"])]
+    #[arg(long, conflicts_with_all = ["workloads", "old_draw", "lasting", "lifecycle"])]
     schedule: Option<PathBuf>,
     /// Writes the seed's own schedule to this file and runs nothing.
     #[arg(long)]
     write_schedule: Option<PathBuf>,
     /// Runs a forked majority instead of the clients and their faults.
-    #[arg(long, conflicts_with_all = ["schedule", "lasting"])]
+    #[arg(long, conflicts_with_all = ["schedule", "lasting", "lifecycle"])]
     fork: bool,
     /// Counts the round trips between nodes that operations take, instead of running the clients and their faults.
-    #[arg(long, conflicts_with_all = ["schedule", "lasting", "fork", "write_schedule"])]
+    #[arg(long, conflicts_with_all = ["schedule", "lasting", "lifecycle", "fork", "write_schedule"])]
     round_trips: bool,
     /// Ends the run at the first broken promise.
     #[arg(long)]
@@ -68,6 +68,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         None if options.round_trips => Schedule::default(),
         None if options.fork => Schedule::fork(),
         None if let Some(fault) = options.draw.lasting => Schedule::lasting(fault),
+        None if options.draw.lifecycle => lifecycle::scenarios::schedule(seed),
         None => nemesis::schedule(seed, NODES, options.draw.workloads(seed)),
     };
     if let Some(path) = &options.write_schedule {
@@ -95,6 +96,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         world::tokens::run(seed, history)
     } else if let Some(fault) = schedule.setup.lasting {
         world::lasting::run(seed, fault, history)
+    } else if let Some(layout) = &schedule.setup.lifecycle {
+        lifecycle::run(seed, layout, &schedule.acts, history)
     } else {
         world::run(seed, &schedule, options.fail_fast, history)
     };

@@ -8,10 +8,10 @@ use std::process::ExitCode;
 use futures::future::join_all;
 
 use crate::draw::DrawOptions;
-use crate::nemesis;
 use crate::plan::NODES;
 use crate::schedule::{Act, Schedule, Setup};
 use crate::trial::{Trial, cores};
+use crate::{lifecycle, nemesis};
 
 /// No act is shortened below this.
 const LENGTH_MS_MIN: u64 = 10;
@@ -24,7 +24,7 @@ pub struct Options {
     #[command(flatten)]
     draw: DrawOptions,
     /// A schedule to begin with instead of the seed's own.
-    #[arg(long, conflicts_with_all = ["workloads", "old_draw"])]
+    #[arg(long, conflicts_with_all = ["workloads", "old_draw", "lifecycle"])]
     schedule: Option<PathBuf>,
     /// Where the shortest failing schedule goes; `shrunk-SEED.jsonl` by default.
     #[arg(long)]
@@ -55,6 +55,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(draw.lasting.is_none(), "a run with --lasting has only one fault, so there is nothing to shrink");
     let schedule = match schedule {
         Some(path) => Schedule::read(&path, seed)?,
+        None if draw.lifecycle => lifecycle::scenarios::schedule(seed),
         None => nemesis::schedule(seed, NODES, draw.workloads(seed)),
     };
     let mut shrink =

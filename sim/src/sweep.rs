@@ -43,7 +43,7 @@ pub struct Options {
     #[arg(long)]
     fail_fast: bool,
     /// Fails unless the seeds reach every listed situation. Use it with a large range of seeds.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "lifecycle")]
     sometimes: bool,
     /// Plants this bug in every run. Needs the feature `planted`.
     #[arg(long, value_parser = mutants::parse_bug)]
@@ -77,7 +77,7 @@ pub async fn run(options: Options) -> ExitCode {
         let (seed, outcome) = ended.expect("a trial never panics");
         sweep.ended(seed, outcome, &options.draw);
     }
-    sweep.summary();
+    sweep.summary(&options.draw);
     let missed = sweep.missed();
     let unmet = options.sometimes && !missed.is_empty();
     if sweep.failed.is_empty() && !unmet { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -121,13 +121,15 @@ impl Sweep {
         coverage::SOMETIMES.iter().copied().filter(|name| !reached(name)).collect()
     }
 
-    fn summary(&self) {
+    fn summary(&self, draw: &DrawOptions) {
         println!("{}", self.sums.tables());
         let faults: u64 = self.sums.coverage.faults.values().sum();
         println!("{:.2} simulated hours, {faults} faults, {}", self.sums.simulated_ms as f64 / 3.6e6, self.speed());
-        let missed = self.missed();
-        let reached = coverage::SOMETIMES.len() - missed.len();
-        println!("situations: {reached} of {} reached, missing {missed:?}", coverage::SOMETIMES.len());
+        if !draw.lifecycle {
+            let missed = self.missed();
+            let reached = coverage::SOMETIMES.len() - missed.len();
+            println!("situations: {reached} of {} reached, missing {missed:?}", coverage::SOMETIMES.len());
+        }
         println!("{} passed, {} failed {:?}", self.passed, self.failed.len(), self.failed);
     }
 }

@@ -60,7 +60,7 @@ const TOLD_TO_PANIC: &str = "a partition was told to fail";
 /// A debug assertion of openraft that a correct run can break: a replica holds an uncommitted entry of a later term,
 /// and gets a snapshot that ends at a higher index in an earlier term. A release build installs the snapshot. Nothing
 /// else triggers the assertion, because only a snapshot purges beyond the end of a log.
-const OVERRULED: &str = "assertion failed: Some(upto) > self.last()";
+pub const OVERRULED: &str = "assertion failed: Some(upto) > self.last()";
 /// A node that stopped by itself is started again after a time between these, as by a service manager.
 const RESTART_MS: std::ops::Range<u64> = 300..2_000;
 /// The interval of [`World::put_in_order`].
@@ -115,8 +115,8 @@ impl World {
         let count = if has_racks { RACKS.len() as u32 } else { MACHINES };
         let disks = Disks::new(count, &mut rng);
         let network = Network::new(&mut rng);
-        let mut sim = build(seed, &mut rng);
-        let machines = (1..=count).map(|node| Machine::new(&mut sim, node, &network, &disks)).collect();
+        let mut sim = build(seed, TICK, Duration::from_millis(rng.random_range(2..40)));
+        let machines = (1..=count).map(|node| Machine::new(&mut sim, node, &network, disks.of(node))).collect();
         // A new cluster takes the highest storage level that its nodes announce, so the nodes of the previous release
         // announce the level at which the upgrade must start. Operators request no level between that and the newest.
         let previous = Formats { storage: level_before_upgrade(seed).number(), ..Formats::PREVIOUS };
@@ -136,7 +136,7 @@ impl World {
         };
         for machine in &mut world.machines {
             machine.has_nats = schedule.has(Workload::Nats) || schedule.setup.lasting.is_some();
-            machine.rack = Some(racks[machine.node as usize - 1]);
+            machine.rack = Some(racks[machine.host as usize - 1]);
             if let Some(objects) = &objects {
                 machine.archive_to(objects);
             }
@@ -237,7 +237,7 @@ impl World {
     fn step(&mut self) -> turmoil::Result<bool> {
         let done = self.sim.step()?;
         for index in 0..self.machines.len() {
-            let node = self.machines[index].node;
+            let node = self.machines[index].host;
             let ended = panics::within(node, || self.machines[index].tick(TICK));
             panics::take().into_iter().for_each(|(node, words)| self.panicked(node, &words));
             if let Some(ended) = ended {
@@ -488,15 +488,16 @@ impl World {
     }
 }
 
-fn build(seed: u64, rng: &mut SmallRng) -> turmoil::Sim<'static> {
+/// A simulation without hosts, in which a packet takes from one `tick` up to `latency_max`.
+pub fn build(seed: u64, tick: Duration, latency_max: Duration) -> turmoil::Sim<'static> {
     let mut builder = turmoil::Builder::new();
     builder
         .epoch(UNIX_EPOCH + Duration::from_millis(EPOCH_MS))
         .rng_seed(seed)
         .simulation_duration(NEVER)
-        .tick_duration(TICK)
-        .min_message_latency(TICK)
-        .max_message_latency(Duration::from_millis(rng.random_range(2..40)))
+        .tick_duration(tick)
+        .min_message_latency(tick)
+        .max_message_latency(latency_max)
         // This bounds both the segments that a connection buffers and the backlog of a listener.
         .tcp_capacity(1 << 16);
     builder.build()

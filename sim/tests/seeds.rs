@@ -10,6 +10,8 @@ use std::process::Command;
 const REPEATED_SEEDS: u64 = 4;
 const FIRST_SEEDS: u64 = 14;
 const LAST_SEED: u64 = 600;
+const FIRST_LIFECYCLE_SEEDS: u64 = 60;
+const LAST_LIFECYCLE_SEED: u64 = 2_000;
 
 /// Runs a command of the simulation; its output is shown if it fails.
 fn succeeds(arguments: &[&str]) -> bool {
@@ -37,6 +39,22 @@ fn the_first_seeds_keep_every_promise() {
 #[ignore = "test-long: slow"]
 fn further_seeds_keep_every_promise() {
     sweep(&format!("{}..{LAST_SEED}", FIRST_SEEDS + 1));
+}
+
+#[test]
+fn a_lifecycle_seed_decides_everything() {
+    assert!(succeeds(&["determinism", "--lifecycle", "--seeds", "1..1"]), "the seed fails, or its two runs differ");
+}
+
+#[test]
+fn the_first_lifecycle_seeds_pass() {
+    sweep_lifecycle(1, FIRST_LIFECYCLE_SEEDS);
+}
+
+#[test]
+#[ignore = "test-long: slow"]
+fn further_lifecycle_seeds_pass() {
+    sweep_lifecycle(FIRST_LIFECYCLE_SEEDS + 1, LAST_LIFECYCLE_SEED);
 }
 
 #[test]
@@ -104,6 +122,11 @@ fn planted_bugs_are_found() {
 
 fn sweep(seeds: &str) {
     assert!(succeeds(&["run", "--seeds", seeds]), "make sim-seed SEED=N tells the story of a failed seed");
+}
+
+fn sweep_lifecycle(first: u64, last: u64) {
+    let passed = succeeds(&["run", "--lifecycle", "--seeds", &format!("{first}..{last}")]);
+    assert!(passed, "make sim-seed SEED=N ARGS=--lifecycle tells the story of a failed seed");
 }
 
 /// A line begins with the seed, and then names its schedule or a planted bug; `make sim-mutants` runs those.

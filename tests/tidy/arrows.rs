@@ -206,7 +206,7 @@ pub fn linked(tree: &Tree) -> Vec<String> {
     for (package, banned) in [
         ("sim", "librocksdb-sys"),
         ("sim", "ring"),
-        ("sim", "axum"),
+        ("sim", "flotilla-console"),
         ("sim", "apache-avro"),
         ("sim", "object_store"),
         ("flotilla", "turmoil"),

@@ -18,6 +18,7 @@ mod guard;
 mod json;
 mod leaders;
 mod listener;
+mod local;
 mod management;
 mod manifest;
 mod migrations;
@@ -58,6 +59,7 @@ use listener::Peer;
 pub use {
     acls::AclEntry,
     grants::GrantEntry,
+    local::LocalApi,
     problem::Problem,
     quotas::{EntityNames, QuotaEntry},
     security::{Changed, SecurityReport},

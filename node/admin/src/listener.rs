@@ -151,6 +151,16 @@ impl Deadline {
 }
 
 impl Peer {
+    /// The peer of one request that arrives without a connection.
+    pub fn local(caller: Caller) -> Self {
+        Self {
+            caller: Arc::new(OnceLock::from(caller)),
+            accepted: Instant::now(),
+            deadline: Arc::new(Deadline { at: Mutex::new(None), connection: AtomicWaker::new() }),
+            working: Arc::new(Semaphore::new(1)),
+        }
+    }
+
     /// The client, without a login. Known before the first byte of a request is read.
     pub fn caller(&self) -> Option<&Caller> {
         self.caller.get()

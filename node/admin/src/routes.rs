@@ -57,8 +57,10 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     let paths: Vec<&str> = document.paths.paths.keys().map(String::as_str).collect();
     let unknown = format!("no such page; the available paths are {} /v1/openapi.json", paths.join(" "));
 
+    // axum panics if a router without routes gets a route layer.
+    let console = if console.has_routes() { console.route_layer(for_anybody) } else { console };
     pages
-        .merge(console.route_layer(for_anybody))
+        .merge(console)
         .route("/v1/openapi.json", get(async move || Json(document)).route_layer(behind(RequiredAccess::VIEW)))
         .merge(management::routes(&rooms, |group, need| group.route_layer(behind(need))))
         .fallback(async move || Problem::not_found(unknown))

@@ -132,7 +132,7 @@ fn effect(fault: &Fault) -> Option<Effect> {
         Fault::Move { .. } | Fault::Relocate { .. } | Fault::Rebalance => return None,
         Fault::Drain { .. } | Fault::Decommission { .. } | Fault::Recommission { .. } => return None,
         Fault::Halt | Fault::GoOn | Fault::Cancel | Fault::Finalize => return None,
-        Fault::Exchange { .. } | Fault::Rekey { .. } => return None,
+        Fault::Exchange { .. } | Fault::Rekey { .. } | Fault::Lifecycle(_) => return None,
     })
 }
 

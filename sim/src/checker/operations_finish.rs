@@ -21,6 +21,8 @@ pub enum News {
     /// The operation finished in a later term of the controller than it began in.
     FinishedByAnother,
     Cancelled,
+    /// The operation skipped moves, for example because their target was decommissioned.
+    Failed,
 }
 
 impl News {
@@ -31,6 +33,7 @@ impl News {
             News::Finished => "operation finished",
             News::FinishedByAnother => "operation went on under another controller",
             News::Cancelled => "operation cancelled",
+            News::Failed => "operation failed",
         }
     }
 }
@@ -89,7 +92,8 @@ impl OperationsFinish {
                     }
                 }
                 OperationState::Cancelled => news.push(News::Cancelled),
-                _ => {}
+                OperationState::Failed => news.push(News::Failed),
+                OperationState::Running | OperationState::Paused => {}
             }
         }
         (seen.token, seen.state) = (token, state);

@@ -8,6 +8,7 @@ use crate::archiving;
 use crate::draw::Workload::{self, *};
 use crate::draw::Workloads;
 use crate::fault::{LastingFault, StoreFault};
+use crate::lifecycle;
 use crate::nemesis;
 use crate::nemesis::focus::{self, Lane};
 use crate::plan::NODES;
@@ -60,6 +61,9 @@ impl Recipe {
 /// The run that the search tries for `bug` after `attempts` others.
 pub fn candidate(bug: Bug, attempts: usize) -> KeptRun {
     let seed = (1..u64::MAX).filter(|seed| can_show(bug, *seed)).nth(attempts).expect("many seeds can show a bug");
+    if let Some(schedule) = lifecycle::recipes::schedule(bug, seed) {
+        return KeptRun { bug, seed, schedule };
+    }
     if let Some(fault) = lasting_fault(bug) {
         return KeptRun { bug, seed, schedule: Schedule::lasting(fault) };
     }
@@ -150,7 +154,7 @@ fn of_logs(bug: Bug) -> Option<Recipe> {
         EpochsNotStored => Recipe::new(&[Log], &[DEATHS, TRANSFERS]),
         SkippedDedup | DuplicateWrongOffset => Recipe::new(&[Log], &[LOST_CLIENTS, DEPOSALS]),
         RefusalOvertaken => Recipe::new(&[Log], &[SILENCES, SLOW_DISKS]),
-        WipedDiskVotes | RecoveryPicksShortestLog => Recipe::new(&[Table], &[LOST_DISK]),
+        WipedDiskVotes => Recipe::new(&[Table], &[LOST_DISK]),
         EndBeforeOwnTerm => Recipe::new(&[Log], &[TRANSFERS, DEPOSALS]),
         _ => return None,
     };
@@ -267,7 +271,7 @@ mod tests {
                 let schedule = candidate(bug, attempts).schedule;
                 assert_eq!(nemesis::law::check(&schedule), Ok(()), "{bug:?}");
                 let heal_time = Duration::from_millis(schedule.setup.heal_ms.unwrap_or(HEAL_MS));
-                assert!(schedule.healed() <= heal_time, "{bug:?}");
+                assert!(schedule.setup.lifecycle.is_some() || schedule.healed() <= heal_time, "{bug:?}");
             }
         }
     }

@@ -170,6 +170,12 @@ impl SimDisk {
         state.capacity = state.used.saturating_add(bytes);
     }
 
+    /// The free space, without opening the device.
+    pub fn free_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state.capacity.saturating_sub(state.used)
+    }
+
     /// Reports `bytes` of deleted data in addition to the stored rows, and whether a rewrite is freeing them. The free
     /// space does not change. A simulated disk otherwise frees deleted data at once.
     pub fn set_reclaimable(&self, bytes: u64, is_reclaiming: bool) {

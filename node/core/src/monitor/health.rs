@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use model::balance::DiskSpace;
 use model::controller::{Duty, Partition, Retirements};
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -55,6 +56,7 @@ impl Monitor {
         reported.extend(limits);
         reported.extend(migrations);
         leaderless.retain(|group| self.is_still_leaderless(*group));
+        leaderless.retain(|group| !group.is_partition() || !planted::is(Bug::HealthOmitsLeaderless));
 
         let findings = self.judge(&nodes, &leaderless, reported);
         (nodes, findings)

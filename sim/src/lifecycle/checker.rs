@@ -1,0 +1,30 @@
+//! The promises of the lifecycle simulation, one per file. They judge by the disks and by what the world has done.
+
+pub mod impostors_rejected;
+pub mod intact_serves;
+pub mod leaderless_reported;
+mod plan_reached;
+mod reserve_kept;
+pub mod runbook_heals;
+pub mod writes_survive;
+
+use super::world::{Exit, World};
+use intact_serves::IntactServes;
+use plan_reached::PlanReached;
+use reserve_kept::ReserveKept;
+
+/// The checkers that see every tick. Each returns at once unless something that concerns it has changed.
+#[derive(Default)]
+pub struct Observers {
+    intact: IntactServes,
+    reserve: ReserveKept,
+    plans: PlanReached,
+}
+
+impl Observers {
+    pub fn look(&mut self, world: &mut World, exits: &[Exit]) {
+        self.intact.look(world, exits);
+        self.reserve.look(world);
+        self.plans.look(world);
+    }
+}

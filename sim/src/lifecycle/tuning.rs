@@ -1,0 +1,84 @@
+//! The constants that decide the cost of a lifecycle run, and how long its operators and checkers wait.
+
+use std::ops::Range;
+use std::time::Duration;
+
+// Cost. A run spends most of its time on ticks and on heartbeats.
+
+/// A packet takes two ticks from one process to another, and a Raft group needs round trips below 390 ms.
+pub const TICK_MS: u64 = 10;
+/// One seed in this many waits until an operation gives up a lost target, with coarser ticks and no workload.
+pub const LONG_WAIT_EVERY: u64 = 30;
+pub const LONG_WAIT_TICK_MS: u64 = 20;
+/// Twice the product's defaults, which halves the number of heartbeats.
+pub const NODE_HEARTBEAT: Duration = Duration::from_millis(200);
+pub const NODE_DEAD_AFTER: Duration = Duration::from_secs(1);
+/// Idle partitions sleep, and those of the workload stay awake.
+pub const QUIESCE_AFTER: Duration = Duration::from_secs(2);
+/// How often a waiting action or a checker samples the nodes.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+// Schedules.
+
+/// Scenarios start until this time, with these gaps. Most last longer than a gap, so they overlap.
+pub const SCENARIOS_END_MS: u64 = 26_000;
+pub const SCENARIO_GAP_MS: Range<u64> = 1_000..10_000;
+/// With as much jitter and two ticks, the largest delay gives a one-way latency of up to 80 ms.
+pub const LINK_DELAYS_MS: [u64; 4] = [0, 0, 10, 30];
+pub const NODES_MAX: usize = 7;
+/// The hosts beside the initial nodes, for joins, clones and changed addresses.
+pub const SPARE_HOSTS: u32 = 3;
+/// Two events count as a pair if the second begins within this time of the end of the first.
+pub const AFTERMATH: Duration = Duration::from_secs(3);
+
+// Workload and disks.
+
+/// The mean time between two writes to one log.
+pub const WRITE_INTERVAL: Duration = Duration::from_millis(800);
+/// Every new topic is another Raft group, so a run creates few.
+pub const TOPIC_INTERVAL: Duration = Duration::from_secs(8);
+pub const TOPICS_MAX: usize = 4;
+/// The ballast is a topic of large records that only the setup writes. It gives moves something to copy.
+pub const BALLAST_PARTITIONS: i32 = 3;
+pub const BALLAST_RECORDS: usize = 4;
+pub const BALLAST_RECORD_BYTES: usize = 24 << 10;
+/// Smaller than a ballast record, so that reads reach the disk and its bad sectors.
+pub const TAIL_CACHE_BYTES: usize = 16 << 10;
+/// More entries than one append carries, so that a joining node sees an old version of the metadata first.
+pub const LONG_LOG_ENTRIES: usize = 520;
+pub const DISK_FREE_BYTES_MIN: u64 = 256 << 20;
+pub const RESERVE_BYTES: u64 = DISK_FREE_BYTES_MIN + DISK_FREE_BYTES_MIN / 4;
+/// The free space above the reserve, on a small disk and on an ordinary one.
+pub const SMALL_SPARE_KIB: Range<u64> = 16..400;
+pub const AMPLE_SPARE_KIB: u64 = 1 << 20;
+/// A copy becomes an old copy when the original has synced this many more writes.
+pub const OLD_COPY_WRITES: u64 = 12;
+
+// Operators.
+
+/// How long an action waits for its preconditions. No action waits later than `ACTIONS_END`.
+pub const PRECONDITION_TIMEOUT: Duration = Duration::from_secs(20);
+pub const ACTIONS_END: Duration = Duration::from_secs(45);
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an operator waits for one step, such as a shutdown, an operation, a join or a rejection.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long an operator watches a process that the cluster should not admit.
+pub const OBSERVATION_TIME: Duration = Duration::from_secs(4);
+/// How long an operator repeats `cluster recover` before turning to other problems.
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the cluster must lack a majority before the runbook's operator starts a recovery.
+pub const RECOVERY_DELAY: Duration = Duration::from_secs(6);
+
+// Checkers.
+
+/// The time in which the runbook must lead to a healthy cluster.
+pub const HEALING_TIMEOUT: Duration = Duration::from_secs(90);
+/// The product calls a node down after 5 s of silence. The checkers allow for heartbeats and requests in flight.
+pub const DETECTION_TIME: Duration = Duration::from_secs(7);
+/// When an operation gives up a silent target, and how much sooner or later it may do so.
+pub const TARGET_TIMEOUT: Duration = Duration::from_secs(300);
+pub const TARGET_TIMEOUT_MARGIN: Duration = Duration::from_secs(15);
+/// Live writes may use the reserve between the admission of a copy and its write.
+pub const RESERVE_TOLERANCE_BYTES: u64 = 8 << 10;
