@@ -59,7 +59,8 @@ impl Cluster {
         let Some(reason) = reason else { return Readiness { ready: true, reason: String::new() } };
 
         // A fork is the likely cause. It does not make a node unready, since the larger side goes on serving.
-        let reasons: Vec<String> = [reason].into_iter().chain(self.forks()).collect();
+        let replacement = self.peers.directory().replacement();
+        let reasons: Vec<String> = replacement.into_iter().chain([reason]).chain(self.forks()).collect();
         Readiness { ready: false, reason: reasons.join("; ") }
     }
 

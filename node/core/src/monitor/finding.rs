@@ -395,7 +395,7 @@ impl Finding {
             }
             Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",
             Self::IssuersDiffer { .. } => "Give all nodes the same `oauth` settings.",
-            Self::DuplicateNode { .. } => "Give that machine its own node id and an empty data directory.",
+            Self::DuplicateNode { .. } => "Check which of the two has the original data directory, and keep both.",
             Self::CopyWaiting { .. } => "Free disk space on the node, or cancel the moves in `flotilla operation ls`.",
             Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",
             Self::UnderReplicated { .. } => "Do not stop another node until these replicas are in sync.",

@@ -330,6 +330,17 @@ impl Directory {
         }
     }
 
+    /// Says so if the cluster has registered another data directory for this node.
+    pub fn replacement(&self) -> Option<String> {
+        let registered = self.known.read().identities.member(self.node())?.store;
+        (registered != self.store()).then(|| {
+            format!(
+                "the cluster has replaced this data directory with another one (id {registered}), and does not accept \
+                 it again"
+            )
+        })
+    }
+
     /// The members that recently had a second process, each with the address of that process.
     pub fn duplicates(&self) -> BTreeMap<NodeId, String> {
         self.known.read().identities.duplicates(Instant::now())

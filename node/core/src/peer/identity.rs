@@ -425,8 +425,9 @@ fn removed(node: NodeId) -> String {
 pub(crate) fn duplicate(node: NodeId) -> String {
     format!(
         "this process was started while another process ran as node {node}, so its data directory can never replace \
-         that node's. To add a node, give it its own node id and an empty directory. To replace node {node}, stop it \
-         first, and then start with an empty directory"
+         that node's. If this is the original directory, keep it: it may hold the only copy of some writes. A new \
+         node needs its own node id and an empty directory. A replacement needs an empty directory, and must start \
+         after node {node} has stopped"
     )
 }
 

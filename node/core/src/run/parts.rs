@@ -55,7 +55,8 @@ pub(super) fn open_store(config: &Config, seams: &Seams, may_be_marked: bool) ->
         }
         claimed => (claimed?, false),
     };
-    let led_at_shutdown = storage::identity::take_clean_shutdown(engine.as_ref())?;
+    // A recheck must write nothing. A marked directory has no such note, since its last run ended with an error.
+    let led_at_shutdown = if is_marked { None } else { storage::identity::take_clean_shutdown(engine.as_ref())? };
 
     let options = storage::Options {
         tail_bytes: config.limits.tail_cache_bytes,
