@@ -296,6 +296,12 @@ impl Identities {
             return Ok(());
         }
 
+        // This process has outlived its successor, which was therefore a clone. Both may hold acknowledged writes,
+        // so the original is not marked, even while the clone answers.
+        if store.previous_boot == Some(boot) && !planted::is(Bug::CloneWins) {
+            return Err(PeerRejection::Forked(forked(node, self.local)));
+        }
+
         let may_still_run = match occupant {
             _ if planted::is(Bug::CloneWins) => false,
             Occupant::Incumbent => return Err(PeerRejection::Duplicate(duplicate(node))),
@@ -307,10 +313,6 @@ impl Identities {
             return Err(PeerRejection::Stranger(format!("another process of node {node} was running a moment ago")));
         }
 
-        // This process has outlived its successor, which was therefore a clone. Both may hold acknowledged writes.
-        if store.previous_boot == Some(boot) && !planted::is(Bug::CloneWins) {
-            return Err(PeerRejection::Forked(forked(node, self.local)));
-        }
         if planted::is(Bug::OldCopyStarts) {
             return Ok(());
         }

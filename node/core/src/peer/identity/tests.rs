@@ -93,7 +93,9 @@ fn a_process_that_outlives_an_admitted_clone_is_a_fork_and_is_not_marked() {
     let mut witness = witness_of(&original, now);
     witness.admit(&original.clone().restarted(2).hello());
 
-    assert!(matches!(judge(&witness, &original, Occupant::Absent, now), Err(PeerRejection::Forked(_))));
+    for occupant in [Occupant::Incumbent, Occupant::Absent] {
+        assert!(matches!(judge(&witness, &original, occupant, now), Err(PeerRejection::Forked(_))), "{occupant:?}");
+    }
     assert!(!witness.heartbeat(&original.hello(), 1_000, now));
     assert_eq!(witness.evidence(NODE, original.store).synced, 2);
 }
