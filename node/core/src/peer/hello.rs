@@ -296,8 +296,8 @@ async fn authenticate(
     // The caller checks this node's proof and id first, and closes the connection if either is wrong.
     let hung_up = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => refused(&format!(
-            "node {} closed the connection during the handshake; if this keeps happening, another node advertises \
-             this node's address, or {OTHER_SECRET}",
+            "node {} closed the connection during the handshake; if this keeps happening, {OTHER_SECRET}. If the \
+             secrets are equal, another node advertises this node's address",
             hello.node
         )),
         _ => error,
