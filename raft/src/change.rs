@@ -46,7 +46,7 @@ pub struct LeaderView {
     pub is_committed: bool,
     /// The replicas whose nodes are alive.
     pub alive: BTreeSet<ReplicaId>,
-    /// For each replica that accepts entries: the bytes that it lacks, up to the commit index of the previous plan.
+    /// For each replica that is able to vote: the bytes that it lacks, up to the commit index of the previous plan.
     pub missing: BTreeMap<ReplicaId, u64>,
 }
 
@@ -134,8 +134,13 @@ impl Group {
         let members = metrics.voter_sets.iter().flatten().chain(&metrics.status.learners);
         let all: BTreeSet<ReplicaId> = members.chain(&goal.voters).chain(&goal.learners).copied().collect();
         let rejected = self.published().rejected.lock().clone();
+        let members_index = self.mark().members;
         let missing = |replica: &ReplicaId| {
             let matched = metrics.matched.get(replica).copied().flatten()?;
+            // A voter may use the disk's reserve, so a learner must first copy the whole log up to its own addition.
+            if metrics.status.learners.contains(replica) && Some(matched) < members_index {
+                return None;
+            }
             // A replica that waits for disk space could not store the entry that promotes it, however little it lacks.
             if rejected.get(replica).is_some_and(|backlog| matched < *backlog.end()) {
                 return None;
@@ -146,7 +151,7 @@ impl Group {
             me: self.replica(),
             voters: metrics.voter_sets.clone(),
             learners: metrics.status.learners.clone(),
-            is_committed: self.mark().members <= metrics.committed,
+            is_committed: members_index <= metrics.committed,
             missing: all.iter().filter_map(missing).collect(),
             alive: all.into_iter().filter(|replica| is_alive(replica.node())).collect(),
         }

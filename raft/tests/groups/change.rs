@@ -261,6 +261,21 @@ async fn catching_up_is_held_down_and_voters_are_not() {
     cluster.converge().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_learner_is_not_promoted_before_it_has_copied_the_whole_backlog() {
+    let options = raft::Options { catch_up_bytes_per_second: 500_000, ..raft::Options::default() };
+    let mut cluster = Cluster::with_options(4, 3, Kind::Partition, options).await;
+    let leader = cluster.group(cluster.leader().await);
+    write_megabytes(&leader, 3).await;
+    let backlog_end = leader.metrics().last;
+    let learner = open(&cluster, replica(4)).await;
+
+    drive(&mut cluster, &on(1..=4), async |_, _| {
+        assert!(!leader.status_now().voters.contains(&replica(4)) || learner.metrics().last > backlog_end);
+    })
+    .await;
+}
+
 const RESERVE_BYTES: u64 = 10_000_000;
 
 /// Three voters with a log of 6 MB, and a fourth node.
