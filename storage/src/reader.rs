@@ -92,6 +92,9 @@ impl Reader {
         for _ in 0..ATTEMPTS {
             let found = self.tails.find(group, wanted.start, wanted.end, max_bytes);
             if found.cold.is_empty() {
+                if found.entries.is_empty() {
+                    self.tails.check_readable(group)?;
+                }
                 self.tails.stats.read(found.entries.len(), 0);
                 return Ok(found.entries);
             }
@@ -191,7 +194,7 @@ impl Reader {
     /// As `entries`.
     pub fn last(&self, group: GroupId) -> Result<Option<(u64, u64)>, Error> {
         for _ in 0..ATTEMPTS {
-            let Some(last) = self.tails.last(group) else { return Ok(None) };
+            let Some(last) = self.tails.last(group) else { return self.tails.check_readable(group).map(|()| None) };
             if let Some(term) = last.term {
                 return Ok(Some((last.index, term)));
             }

@@ -23,6 +23,7 @@ use crate::{Closed, Error, RowKind, Stats, keys};
 
 /// The marks that a start reads at a time. A log of one TiB has a million marks.
 const MARKS_PER_READ: ScanLimit = ScanLimit { bytes: 1 << 20, rows: 10_000 };
+const ONE_ROW: ScanLimit = ScanLimit { bytes: 0, rows: 1 };
 /// The memory overhead of one cached entry: slot, head and reference counts.
 const SLOT_BYTES: usize = 160;
 /// The memory overhead of each slice of an entry's body.
@@ -63,6 +64,8 @@ struct Tail {
     /// This process has deleted all entries below this index; 0 before its first purge of the log.
     swept: u64,
     size: SizeLine,
+    /// Why the start could not read the ends of the log. Every read fails until the log is destroyed.
+    unreadable: Option<String>,
 }
 
 /// Ends of a log that is not empty.
@@ -114,17 +117,23 @@ pub(crate) struct Last {
 }
 
 impl Tails {
-    /// Reads the bounds of every log from the engine.
+    /// Reads the bounds of every log from the engine. Damage makes only its own log unreadable.
     pub(crate) fn load(engine: &dyn Engine, budget: usize) -> Result<Self, Error> {
         let mut groups = BTreeMap::new();
         let mut from = keys::log_from(GroupId(0), 0);
         let end = keys::log_end(GroupId(u32::MAX));
         loop {
-            let one = ScanLimit { bytes: 0, rows: 1 };
-            let Some((key, _)) = engine.scan(Table::Log, &from, &end, one, false)?.pop() else { break };
-            let (group, first, _) = keys::parse_log(&key)?;
+            let (group, tail) = match first_entry(engine, &from, &end) {
+                Ok(None) => break,
+                Ok(Some((group, first))) => (group, Tail::load(engine, group, first).ok()),
+                Err(error) => (next_replica(engine, &from)?.ok_or(error)?, None),
+            };
+            let tail = match tail {
+                Some(tail) => tail,
+                None => Tail::retry_load(engine, group)?,
+            };
+            groups.insert(group, tail);
             from = keys::log_end(group);
-            groups.insert(group, Tail::load(engine, group, first)?);
         }
         let inner =
             Inner { groups, by_age: BTreeSet::new(), clock: 0, bytes: 0, budget, flushed: 0, appended_at: None };
@@ -221,6 +230,15 @@ impl Tails {
         self.inner.lock().edited(group)
     }
 
+    /// Tells an unreadable log from an empty one. A replica must never take the first for the second, because it would
+    /// vote without its acknowledged entries.
+    pub(crate) fn check_readable(&self, group: GroupId) -> Result<(), Error> {
+        match self.inner.lock().groups.get(&group).and_then(|tail| tail.unreadable.clone()) {
+            Some(reason) => Err(Error::Corrupt(reason)),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn first(&self, group: GroupId) -> Option<u64> {
         Some(self.inner.lock().groups.get(&group)?.bounds?.first)
     }
@@ -242,7 +260,8 @@ impl Tails {
 
     /// Groups that have a log.
     pub(crate) fn groups(&self) -> Vec<GroupId> {
-        self.inner.lock().groups.iter().filter(|(_, tail)| tail.bounds.is_some()).map(|(group, _)| *group).collect()
+        let has_log = |tail: &Tail| tail.bounds.is_some() || tail.unreadable.is_some();
+        self.inner.lock().groups.iter().filter(|(_, tail)| has_log(tail)).map(|(group, _)| *group).collect()
     }
 
     /// Bytes in the cache.
@@ -358,6 +377,23 @@ impl Tail {
         Ok(Tail { bounds, size: SizeLine::load(first, last, &marks, mean as u64), ..Tail::default() })
     }
 
+    /// Loads a log after a failed read, without touching any other log. The controller's replica cannot be rebuilt
+    /// separately, so its damage is an error.
+    fn retry_load(engine: &dyn Engine, group: GroupId) -> Result<Self, Error> {
+        let loaded = match first_entry(engine, &keys::log_from(group, 0), &keys::log_end(group)) {
+            Ok(Some((_, first))) => Tail::load(engine, group, first),
+            Ok(None) => Ok(Tail::default()),
+            Err(error) => Err(error),
+        };
+        match loaded {
+            Err(error) if error.suggests_damage() && group != GroupId::CONTROLLER => {
+                tracing::error!(%group, %error, "a replica has damaged data");
+                Ok(Tail { unreadable: Some(format!("cannot read the ends of the log: {error}")), ..Tail::default() })
+            }
+            other => other,
+        }
+    }
+
     /// Frees unused slots. Otherwise every log that once filled the cache would keep the slots for a full cache.
     fn shrink(&mut self) {
         let needed = self.slots.len().max(4);
@@ -419,6 +455,26 @@ impl Tail {
         }
         freed
     }
+}
+
+/// The group and the index of the first entry in `from..to`.
+fn first_entry(engine: &dyn Engine, from: &[u8], to: &[u8]) -> Result<Option<(GroupId, u64)>, Error> {
+    let Some((key, _)) = engine.scan(Table::Log, from, to, ONE_ROW, false)?.pop() else { return Ok(None) };
+    let (group, index, _) = keys::parse_log(&key)?;
+    Ok(Some((group, index)))
+}
+
+/// The first group from the log key `from` on that has a replica here. A failed read of the logs names no key, so this
+/// asks the rows. `None` if that would skip a log.
+fn next_replica(engine: &dyn Engine, from: &[u8]) -> Result<Option<GroupId>, Error> {
+    let Some(lowest) = keys::log_group(from) else { return Ok(None) };
+    let start = keys::meta(RowKind::Local, lowest, &[]);
+    let mut rows = engine.scan(Table::Meta, &start, &keys::kind_end(RowKind::Local), ONE_ROW, false)?;
+    let Some((key, _)) = rows.pop() else { return Ok(None) };
+
+    let (group, _) = keys::parse_meta(&key)?;
+    let skipped = first_entry(engine, from, &keys::log_from(group, 0))?;
+    Ok(skipped.is_none().then_some(group))
 }
 
 /// Whether entries can follow a log with these bounds.

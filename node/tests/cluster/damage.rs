@@ -166,6 +166,21 @@ async fn damage_that_replication_finds_is_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_starts_with_damage_at_the_end_of_a_log_and_rebuilds_that_replica() {
+    let mut fixture = Fixture::filled(3).await;
+    let position = fixture.position(3);
+    fixture.nodes.remove(position).stop().await;
+    fixture.add_bad_sector(3, RECORDS - 1);
+
+    let returned = start_uncached(&fixture.world, 3).await;
+    fixture.nodes.push(returned);
+    eventually("the replica is rebuilt", || fixture.replica_on(3).is_some_and(|id| id.revision() > 1)).await;
+    ready(fixture.rooms(3)).await;
+    assert!(!fixture.world.disks[&3].has_bad_rows());
+    fixture.assert_all_records_readable().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_replica_stays_in_service_while_the_majority_needs_it() {
     let mut fixture = Fixture::filled(3).await;
     let leader = fixture.leader(fixture.group).await;

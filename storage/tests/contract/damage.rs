@@ -81,6 +81,35 @@ async fn a_bad_sector_under_a_row_is_damage_until_the_row_is_rewritten() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn damage_at_an_end_of_a_log_makes_only_that_log_unreadable() {
+    for index in [1, 5] {
+        let (disk, writer, _reader) = store().await;
+        let (claimed, wait) = done();
+        let value = Some(Bytes::from_static(b"replica"));
+        writer.put(vec![Row { group: GROUP, kind: RowKind::Local, suffix: Bytes::new(), value }], claimed);
+        wait.await.unwrap();
+        assert!(disk.add_bad_sector_at(GROUP, index));
+
+        let (writer, reader) = storage::open(disk.open(), Options::default()).unwrap();
+        assert!(matches!(reader.last(GROUP), Err(Error::Corrupt(_))));
+        assert!(matches!(read_error(&reader).await, Error::Corrupt(_)));
+        assert_eq!(ids(&reader, OTHER_GROUP).await.len(), 5);
+
+        let (destroyed, wait) = done();
+        writer.destroy(GROUP, destroyed);
+        wait.await.unwrap();
+        assert_eq!(reader.last(GROUP).unwrap(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_log_without_a_replica_is_never_taken_for_an_empty_one() {
+    let (disk, _writer, _reader) = store().await;
+    assert!(disk.add_bad_sector_at(GROUP, 1));
+    assert!(storage::open(disk.open(), Options::default()).is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeated_error_in_derived_rows_is_damage() {
     let (disk, _writer, reader) = store().await;
     disk.fail_next_reads(2, ReadError::Io);
