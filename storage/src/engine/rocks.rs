@@ -30,6 +30,7 @@ mod memtables;
 mod options;
 mod reclaim;
 mod space;
+mod spare;
 mod synced;
 mod threads;
 mod value_log;
@@ -83,6 +84,7 @@ impl RocksEngine {
     pub fn open(path: &Path, options: RocksOptions) -> Result<Arc<Self>, Error> {
         device::make_folder(path).map_err(|error| Error::Io(format!("{}: {error}", path.display())))?;
         let synced = synced::Synced::open(path)?;
+        spare::release_if_needed(path, options.scarce_bytes);
         let direct_io = options.direct_io && device::takes_direct_io(path);
         device::warn_of_read_ahead(path);
         let largest = Size { bytes: options.scaled(options.memtable_bytes as u64) as usize, count: options.memtables };
@@ -96,6 +98,7 @@ impl RocksEngine {
         let db = DB::open_cf_descriptors(&options.database(direct_io), path, families).map_err(error)?;
         let db = Arc::new(db);
         synced.check(db.latest_sequence_number())?;
+        spare::set_aside(path, options.scarce_bytes);
 
         let threads = Threads::default();
         let jobs = start_pool(&threads, "storage-read", options.read_threads)?;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use storage::engine::rocks::wait_closed;
+use storage::engine::rocks::{RocksEngine, RocksOptions, wait_closed};
 use storage::{Error, Options, Reader, Writer};
 
 use crate::support::rocks::{CLOSED_WITHIN, RocksDisk, open, try_open};
@@ -196,4 +196,26 @@ async fn a_full_device_closes_the_committer_and_loses_nothing() {
     let (last, _) = reader.last(GROUP).expect("last").expect("entries");
     assert!(last >= confirmed, "{last} of {confirmed} confirmed entries came back");
     append(&writer, GROUP, entries(last + 1..=last + 1, 1, 50_000)).await.expect("writes go on");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs root"]
+async fn a_store_opens_on_a_device_without_a_free_byte() {
+    let device = SmallDevice::new();
+    let store = device.store();
+    let start_with_spare = || {
+        let options = RocksOptions { scarce_bytes: 16 << 20, ..RocksDisk::options() };
+        storage::open(RocksEngine::open(&store, options).expect("the engine opens"), Options::default()).expect("open")
+    };
+    let (writer, reader) = start_with_spare();
+    append(&writer, GROUP, entries(1..=10, 1, 1_000)).await.expect("append");
+    drop((writer, reader));
+    assert!(wait_closed(&store, CLOSED_WITHIN));
+    std::fs::write(device.folder.path().join("ballast"), vec![1; 24 << 20]).expect_err("the device is full");
+
+    let (writer, reader) = start_with_spare();
+    assert_eq!(reader.last(GROUP).expect("last"), Some((10, 1)));
+    let (done, wait) = support::done();
+    writer.destroy(GROUP, done);
+    wait.await.expect("a replica can be dropped");
 }

@@ -2,7 +2,7 @@
 //! verdict. TLS begins before the caller's proof if the called node has a secret. A rejection carries its reason.
 //!
 //! Each side also sends the recent starts on its data directory and, from peer format 20, its evidence about the other
-//! side's directory ([`super::identity`]). The caller sends them after its proof, and the called node after its verdict.
+//! side's directory ([`super::identity`]). The caller sends them after its proof, the called node after its verdict.
 //! An *inquiry* is a handshake that judges and records nothing. It ends with the called node's list of members.
 //!
 //! Two builds without a common peer format skip TLS and the starts, as every release does in that case, so that both

@@ -1,5 +1,5 @@
 //! Decides whether an empty node may join: under a new node id, or in place of a node that has lost its data directory.
-//! Invariant: a replacement discards the node's replicas, so each of their Raft groups needs a live majority without it.
+//! Invariant: a replacement discards the node's replicas, so each of their groups needs a live majority without it.
 use model::controller::{self, Code, Command, Partition, Placing, Registration, Terms};
 use model::planted::{self, Bug};
 use model::{NodeId, ReplicaId};
