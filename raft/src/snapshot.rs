@@ -25,9 +25,9 @@ const HEAD: Bytes = Bytes::new();
 const DATA: Bytes = Bytes::from_static(b"data");
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Head {
-    pub(crate) last: Option<Position>,
-    pub(crate) members: SetMembers,
+struct Head {
+    last: Option<Position>,
+    members: SetMembers,
 }
 
 /// Where one group keeps its snapshot.

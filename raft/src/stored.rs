@@ -17,7 +17,7 @@ use crate::log_store::failed;
 use crate::machine::Machine;
 use crate::recovery::AppliedRow;
 use crate::settings::FRAME_BYTES;
-use crate::snapshot::{Head, image_codec};
+use crate::snapshot::image_codec;
 use crate::types::{Ballot, EntryPayload, Position, SMALL_BYTES_MAX, from_payload, invalid, log_id};
 use crate::{Kind, owner, quarantine, snapshot};
 
@@ -100,13 +100,15 @@ async fn read_replica(reader: &Reader, group: GroupId, id: ReplicaId) -> io::Res
 /// The replica as of its stored state: the applied rows of a partition, or else the snapshot. May block on the device.
 fn read_rows(reader: &Reader, group: GroupId, id: ReplicaId) -> io::Result<StoredReplica> {
     let vote: Option<Ballot> = read_row(reader, group, RowKind::Vote)?;
-    let applied: Option<AppliedRow> = read_row(reader, group, RowKind::Applied)?;
-    let head: Option<Head> = read_row(reader, group, RowKind::Snapshot)?;
-
     let mut replica = StoredReplica { id, term: vote.map_or(0, |vote| vote.term), ..StoredReplica::default() };
-    if let Some(applied) = applied.or(head.map(|head| AppliedRow { last: head.last, members: head.members })) {
+
+    // The whole snapshot is read, because a replica with damaged state must not be chosen to continue.
+    if let Some(applied) = read_row::<AppliedRow>(reader, group, RowKind::Applied)? {
         replica.last = applied.last.map(|last| LogPosition { term: last.term, index: last.index });
         replica.voters = applied.members.members.voters;
+    } else if let Some(stored) = snapshot::read(reader, group)? {
+        replica.last = stored.meta.last_log_id.map(|last| LogPosition { term: last.leader_id.term, index: last.index });
+        replica.voters.clone_from(stored.meta.last_membership.membership().get_joint_config());
     }
     Ok(replica)
 }

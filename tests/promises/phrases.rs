@@ -19,6 +19,7 @@ const PEERS: &str = "other nodes (0.3.0 included), to decode a `RemoteError`";
 const CLI: &str = "the command line (since 0.3.0), to recognize a node that cannot authorize requests yet";
 const DEV: &str = "`flotilla dev`, which reads /readyz to detect a missing cluster secret";
 const SCRIPTS: &str = "users' scripts";
+const LIFECYCLE: &str = "the operator and the checkers of the lifecycle simulation (sim/src/lifecycle)";
 
 const PHRASES: &[Phrase] = &[
     Phrase::part("model", "inequivalent arg", LIBRARY),
@@ -45,6 +46,19 @@ const PHRASES: &[Phrase] = &[
     // The three verdicts of `flotilla cluster can-stop`, one of which is "unsafe: ".
     Phrase::part("node/cli", "safe: ", SCRIPTS).in_messages(3),
     Phrase::part("node/cli", "unsafe: ", SCRIPTS),
+    // The errors of `flotilla cluster recover`, in which the first "node N" is the node in question.
+    Phrase::part("model", "has never had a node", LIFECYCLE),
+    Phrase::part("model", "is still starting", LIFECYCLE),
+    Phrase::part("node/core", "must take part", LIFECYCLE),
+    Phrase::part("node/core", "there is no interrupted recovery to finish", LIFECYCLE),
+    // The reasons in /readyz of a frozen node, and of a replacement that needs a recovery.
+    Phrase::part("node/core", "repeat `flotilla cluster recover`", LIFECYCLE),
+    Phrase::part("node/core", "see `flotilla cluster recover`", LIFECYCLE),
+    // The notes of operations.
+    Phrase::part("model", "has been down for", LIFECYCLE),
+    Phrase::part("model", "too little disk space", LIFECYCLE),
+    Phrase::part("model", "skipped {} move(s)", LIFECYCLE),
+    Phrase::part("node/core", "cancel this operation", LIFECYCLE),
 ];
 
 struct Phrase {

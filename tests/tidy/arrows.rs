@@ -57,7 +57,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("shares", &["base", "access", "log", "cluster", "groups", "delivery", "queues"]),
     ("backup", &["rpc", "peer", "base", "access", "cluster"]),
     ("archive", &["rpc", "peer", "base", "access", "cluster", "backup"]),
-    ("recovery", &["router", "rpc", "peer", "base", "access", "groups"]),
+    ("recovery", &["router", "rpc", "peer", "base", "access", "groups", "delivery"]),
     ("actors", &["router", "base", "log", "cluster", "groups"]),
     ("monitor", &["rpc", "peer", "base", "access", "cluster", "groups", "delivery", "queues", "archive"]),
     (

@@ -9,7 +9,7 @@
 //! 3. Every survivor *installs* the recovered metadata, which lacks the lost nodes, as a Raft snapshot.
 //! 4. In each partition without a majority, the most up-to-date replica is *forced* to be the only voter. Its leader
 //!    then adds the other replicas, as in any reassignment.
-//! 5. Committed offsets, transactions and dead letters are adjusted to the shortened logs (`reconcile`).
+//! 5. Committed offsets, transactions, deliveries and dead letters are adjusted to the shortened logs (`reconcile`).
 //!
 //! A run that fails is not rolled back. Each survivor stores what a later run needs to finish the work.
 //!
@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::access::{Access, AccessError, AccessKind, Caller, RequiredAccess};
 use crate::base::{AskError, Base, Context};
+use crate::delivery::QueueGateway;
 use crate::groups::Groups;
 use crate::peer::refusal::RemoteError;
 use crate::rpc::questions::Answered;
@@ -74,7 +75,10 @@ pub enum RecoveryError {
     NotFrozen(NodeId),
     #[error("a step failed on node {node}: {error}")]
     StepFailed { node: NodeId, error: AskError },
-    #[error("offsets and transactions could not be checked, because some partitions have no leader yet")]
+    #[error(
+        "offsets and transactions could not be checked, because some partitions have no leader yet; `flotilla cluster \
+         health` lists them"
+    )]
     NotReconciled,
     #[error("the recovery is not complete, so repeat the command: {0}")]
     Interrupted(Box<RecoveryError>),
@@ -87,6 +91,7 @@ pub struct Recovery(Arc<Inner>);
 struct Inner {
     access: Access,
     groups: Groups,
+    queues: QueueGateway,
     /// Weak, because a handle can outlive the node and must not keep its store open.
     context: Weak<Context>,
     /// Held while this node carries out a step.
@@ -111,8 +116,8 @@ impl Deref for Recovery {
 }
 
 impl Recovery {
-    pub(crate) fn new(access: Access, groups: Groups, context: Weak<Context>) -> Self {
-        Self(Arc::new(Inner { access, groups, context, stepping: Default::default(), offer: Mutex::default() }))
+    pub(crate) fn new(access: Access, groups: Groups, queues: QueueGateway, context: Weak<Context>) -> Self {
+        Self(Arc::new(Inner { access, groups, queues, context, stepping: Default::default(), offer: Mutex::default() }))
     }
 
     /// Plans a recovery and, unless the request is a dry run, carries it out. Dropping the future interrupts the run.

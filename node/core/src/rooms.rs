@@ -60,7 +60,8 @@ impl Rooms {
         let monitor = Monitor::new(cluster.clone(), groups.clone(), queues.clone(), archiver.clone());
         let subjects = Subjects::new(queues.clone(), cluster.clone(), access.clone());
         let shares = Shares::new(log.clone(), cluster.clone(), groups.clone(), queues.clone());
-        let recovery = Recovery::new(access.clone(), groups.clone(), Arc::downgrade(context));
+        let gateway = queues.delivery().queues().clone();
+        let recovery = Recovery::new(access.clone(), groups.clone(), gateway, Arc::downgrade(context));
         Self { access, log, groups, queues, keys, cluster, backups, archiver, monitor, subjects, shares, recovery }
     }
 }

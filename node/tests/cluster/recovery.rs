@@ -1,32 +1,54 @@
 //! Recovery from a lost majority through `/v1/cluster/recover`.
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::time::Duration;
 
 use model::assign::TopicPartition;
 use model::controller::security::{Role, SecurityChange, UserChange};
-use model::controller::{NewTopic, STORAGE_VERSION};
+use model::controller::topology::Arguments;
+use model::controller::{NewTopic, Partition, STORAGE_VERSION};
 use model::coordinator::{Command, Commit, CoordinatorMachine, Offset, Reply, Who};
+use model::cursor::ackset::{Reason, Verdict};
 use model::level::Level;
+use model::transaction::{Begin, Outcome, ProducerEpoch, digest};
 use model::{GroupId, NodeId, PartitionIndex};
 use node::Node;
-use node::access::{Caller, Permit, passwords};
+use node::access::{Caller, Permit, TransactionalId, passwords};
 use node::base::PartitionRef;
 use node::client::{Client, Member};
 use node::cluster::random_topic_id;
 use node::config::Secret;
+use node::groups::{InitProducer, ProducerCall};
+use node::log::AppendRequest;
 use node::rooms::Rooms;
 use node::rpc::recovery::RecoveryStep;
 use node::rpc::requests::TakeRecoveryStep;
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
+use storage::RowKind;
 use tokio::time::{Instant, sleep, timeout};
+use wire::compression::Compression;
+use wire::kafka::batch::BatchBuilder;
 
 use crate::cluster::admin::ask;
 use crate::cluster::markers::{begin, in_transaction};
 use crate::cluster::v1::{V1, column};
-use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, read_all, ready, topic_as};
+use crate::cluster::world::{WAIT_TIMEOUT, World, append, eventually, read_all, ready, request, topic_as};
+use crate::queues::{Consumer, declare, numbers, publish, texts};
 
 const RECOVER: &str = "POST /v1/cluster/recover";
+const TRANSACTION: &str = "till";
+
+fn replica(rooms: &Rooms, group: GroupId) -> Option<raft::Group> {
+    rooms.cluster.rafts().into_iter().find(|raft| raft.id() == group)
+}
+
+/// The index and the placement of the shard that coordinates a group or a transactional id.
+fn shard_of(rooms: &Rooms, id: &str) -> (PartitionIndex, Partition) {
+    let image = rooms.image();
+    let (topic, index) = image.shard_of(id).unwrap();
+    (index, image.topic_by_id(topic).unwrap().partition(index).unwrap().clone())
+}
 
 /// A cluster in which the nodes 1, 2 and 3 are the controller's voters.
 struct Scene {
@@ -56,6 +78,8 @@ impl Scene {
     async fn start(&mut self, node: u32) {
         let mut config = self.world.config(node);
         config.raft.secret = Secret::new("the secret of this cluster");
+        // The cache holds no entry, so a recovery reads the disk.
+        config.limits.tail_cache_bytes = 64;
         self.nodes.insert(node, self.world.start_with(config).await.unwrap());
     }
 
@@ -99,8 +123,7 @@ impl Scene {
     async fn replicated(&self, partition: PartitionRef, end: i64) {
         let has_records = |rooms: &Rooms| {
             let placed = rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].clone();
-            let replica = rooms.cluster.rafts().into_iter().find(|raft| raft.id() == placed.group);
-            let held = replica.and_then(|raft| raft.partition(|log| log.next_offset()));
+            let held = replica(rooms, placed.group).and_then(|raft| raft.partition(|log| log.next_offset()));
             placed.replica_on(rooms.node_id()).is_none() || held >= Some(end)
         };
         eventually("every replica has the records", || self.all(has_records)).await;
@@ -214,6 +237,28 @@ async fn the_last_of_three_recovers_at_an_old_storage_level_and_rejects_a_lost_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_takes_part_although_the_coordinating_node_has_missed_its_join() {
+    let mut scene = Scene { world: World::new(4, 3), nodes: BTreeMap::new() };
+    for node in 1..=3 {
+        scene.start(node).await;
+    }
+    scene.all_ready().await;
+    scene.kill(&[1]).await;
+    scene.start(4).await;
+    scene.all_ready().await;
+    let partition = scene.topic_on("orders", &[2, 3, 4]).await;
+    scene.kill(&[2, 3]).await;
+
+    scene.world.seeds.push(4);
+    scene.start(1).await;
+    eventually("node 1 hears node 4", || scene.nodes[&1].rooms().is_alive(NodeId(4))).await;
+    let report = scene.recover(1, json!({ "lost": [2, 3] })).await;
+    assert_eq!((&report["survivors"], &report["metadata"]["source"]), (&json!([1, 4]), &json!(4)));
+    scene.continues(partition).await;
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_list_of_lost_nodes_changes_nothing() {
     let mut scene = Scene::new(3).await;
     let v1 = scene.v1(1).await;
@@ -274,6 +319,20 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
     scene.end().await;
 }
 
+/// Repeats `work` on every node until it succeeds on one, such as a coordinator or a leader.
+async fn on_any_node<T, E: Debug>(scene: &Scene, work: impl AsyncFn(&Rooms) -> Result<T, E>) -> T {
+    let until = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        for rooms in scene.rooms() {
+            match Box::pin(work(rooms)).await {
+                Ok(value) => return value,
+                Err(error) => assert!(Instant::now() < until, "no node succeeds: {error:?}"),
+            }
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// Commits an offset for the group `g`, which has no members yet.
 async fn commit(scene: &Scene, partition: PartitionRef, offset: i64) {
     let name = "orders".to_owned();
@@ -282,17 +341,95 @@ async fn commit(scene: &Scene, partition: PartitionRef, offset: i64) {
     let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
     let command = Command::Commit(Commit { who, offsets });
 
-    let until = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        if let Ok(coordinator) = scene.nodes[&1].rooms().groups.coordinator("g").await {
-            let groups = &scene.nodes[&coordinator.0].rooms().groups;
-            if groups.group_command("g", Permit::node(command.clone())).await == Ok(Reply::Done(Ok(()))) {
-                return;
-            }
-        }
-        assert!(Instant::now() < until, "no coordinator accepts the commit");
-        sleep(Duration::from_millis(20)).await;
-    }
+    create_shards(scene).await;
+    let commit = async |rooms: &Rooms| match rooms.groups.group_command("g", Permit::node(command.clone())).await {
+        Ok(Reply::Done(Ok(()))) => Ok(()),
+        other => Err(other),
+    };
+    on_any_node(scene, commit).await;
+}
+
+/// The first search for a coordinator creates the shards.
+async fn create_shards(scene: &Scene) {
+    on_any_node(scene, async |rooms: &Rooms| rooms.groups.coordinator("g").await).await;
+    eventually("all nodes know the shards", || scene.all(|rooms| rooms.image().shard_of("g").is_some())).await;
+    scene.all_ready().await;
+}
+
+fn call_of(producer: ProducerEpoch) -> ProducerCall<'static> {
+    ProducerCall { id: Permit::node(TransactionalId(TRANSACTION)), producer, connection: 1, is_v2: false }
+}
+
+/// Opens the transaction of [`TRANSACTION`] with one record in `partition`.
+async fn open_transaction(scene: &Scene, partition: PartitionRef) -> ProducerEpoch {
+    let init = async |rooms: &Rooms| {
+        let id = Permit::node(TransactionalId(TRANSACTION));
+        rooms.groups.init_producer(InitProducer { id, timeout_ms: 600_000, current: None, connection: 1 }).await
+    };
+    let producer = on_any_node(scene, init).await;
+
+    let add = async |rooms: &Rooms| {
+        let added = rooms.groups.add_partitions(call_of(producer), vec![Permit::node(partition)]).await;
+        added.map(|()| {
+            let (index, placed) = shard_of(rooms, TRANSACTION);
+            let number = |shard: &CoordinatorMachine| shard.transactions().next().unwrap().1.number;
+            let number = replica(rooms, placed.group).unwrap().coordinator(number).unwrap();
+            Begin { number, shard: index.0, digest: digest(TRANSACTION) }
+        })
+    };
+    let begin = Some(on_any_node(scene, add).await);
+
+    let mut batch = BatchBuilder::new(Compression::None).producer(producer.id, producer.epoch, 0).transactional();
+    batch.push(1_000, None, Some(b"booked"));
+    let batch = batch.build().unwrap();
+    let write = async |rooms: &Rooms| {
+        rooms.log.append(AppendRequest { begin, ..request(partition, vec![batch.clone()]) }).await
+    };
+    let offset = on_any_node(scene, write).await.base_offset;
+    scene.replicated(partition, offset + 1).await;
+    producer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_transaction_in_a_forced_partition_is_aborted_at_its_coordinator() {
+    let mut scene = Scene::new(3).await;
+    create_shards(&scene).await;
+    let partition = scene.topic_on("orders", &[3, 1]).await;
+    open_transaction(&scene, partition).await;
+    scene.kill(&[3]).await;
+
+    let report = scene.recover(1, json!({ "lost": [3] })).await;
+    let aborted = json!([{ "id": TRANSACTION, "topic": null, "partition": null, "committed": false }]);
+    assert_eq!(report["transactions"], aborted);
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_commit_marker_is_written_again() {
+    let mut scene = Scene::new(5).await;
+    create_shards(&scene).await;
+    let (_, shard) = shard_of(scene.nodes[&1].rooms(), TRANSACTION);
+    let lost = Vec::from_iter((1..=5).filter(|node| !shard.is_on(NodeId(*node))));
+    let survivor = shard.nodes()[0].0;
+    let partition = scene.topic_on("orders", &[lost[0], lost[1], survivor]).await;
+    let producer = open_transaction(&scene, partition).await;
+
+    scene.kill(&[survivor]).await;
+    let end = async |rooms: &Rooms| rooms.groups.end_transaction(call_of(producer), Outcome::Commit).await;
+    on_any_node(&scene, end).await;
+    let is_complete = async |rooms: &Rooms| match rooms.groups.transaction(TRANSACTION).await {
+        Ok(Some(known)) if known.state == "CompleteCommit" => Ok(()),
+        other => Err(other),
+    };
+    on_any_node(&scene, is_complete).await;
+    scene.kill(&lost).await;
+    scene.start(survivor).await;
+
+    let other = shard.nodes()[1].0;
+    let report = scene.recover(other, json!({ "lost": lost })).await;
+    let committed = json!([{ "id": TRANSACTION, "topic": "orders", "partition": 0, "committed": true }]);
+    assert_eq!(report["transactions"], committed);
+    scene.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -323,6 +460,77 @@ async fn an_offset_beyond_the_end_is_moved_back_and_a_forgotten_transaction_is_a
     assert_eq!(report["transactions"], json!([{ "id": null, "topic": "orders", "partition": 0, "committed": false }]));
     let group = scene.v1(1).await.get("/v1/groups/g").await;
     assert_eq!(column(&group["partitions"], "/committed"), json!([end]));
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_with_a_bad_sector_continues_from_its_memory() {
+    let mut scene = Scene::new(3).await;
+    let partition = scene.topic_on("orders", &[1, 2, 3]).await;
+    commit(&scene, partition, 1).await;
+    let survivor = scene.nodes[&1].rooms().clone();
+    let (_, shard) = shard_of(&survivor, "g");
+    let has_group = |raft: raft::Group| raft.coordinator(|shard| shard.group("g").is_some());
+    eventually("the survivor has the offset", || replica(&survivor, shard.group).and_then(has_group) == Some(true))
+        .await;
+    scene.all_ready().await;
+    scene.kill(&[2, 3]).await;
+    eventually("an applied entry is unreadable", || scene.world.disks[&1].add_bad_sector_at(shard.group, 1)).await;
+
+    scene.recover(1, json!({ "lost": [2, 3] })).await;
+    let group = scene.v1(1).await.get("/v1/groups/g").await;
+    assert_eq!(column(&group["partitions"], "/committed"), json!([1]));
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_cannot_be_forced_does_not_keep_other_partitions_offline() {
+    let mut scene = Scene::new(3).await;
+    scene.topic_on("damaged", &[3, 1]).await;
+    let other = scene.topic_on("other", &[3, 2]).await;
+    scene.kill(&[3]).await;
+    let group = scene.nodes[&1].rooms().image().topic("damaged").unwrap().partitions[0].group;
+    eventually("the state is unreadable", || scene.world.disks[&1].add_bad_sector_in_rows(group, RowKind::State)).await;
+
+    scene.v1(2).await.refuses(503, RECOVER, &json!({ "lost": [3] }), "damaged-0").await;
+    append(&scene.rooms(), other, "after").await;
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_that_reuses_its_offsets_loses_no_new_message_and_no_new_dead_letter() {
+    const REJECT: Verdict = Verdict::Reject(Reason::Rejected);
+
+    let mut scene = Scene::new(4).await;
+    let dead_letter_routing_key = Some("dead".to_owned());
+    let arguments =
+        Arguments { dead_letter_exchange: Some(String::new()), dead_letter_routing_key, ..Arguments::default() };
+    let jobs = declare(scene.nodes[&1].rooms(), "jobs", arguments).await;
+    let placed = scene.nodes[&1].rooms().image().placed(jobs.partition_group).unwrap().nodes();
+    let lost = Vec::from_iter(placed.iter().map(|node| node.0));
+    let survivor = *scene.nodes.keys().find(|node| !lost.contains(node)).unwrap();
+    let rooms = scene.nodes[&survivor].rooms().clone();
+    let dead = declare(&rooms, "dead", Arguments::default()).await;
+
+    publish(&rooms, &jobs, numbers(0..2)).await;
+    let mut old = Consumer::of(&rooms, &jobs, 2).await;
+    let held = old.take(2).await;
+    old.settle(&held[0], REJECT);
+    let sources = |raft: raft::Group| raft.partition(|log| log.inbox().sources().count());
+    eventually("the survivor has the dead letter", || {
+        replica(&rooms, dead.partition_group).and_then(sources) == Some(1)
+    })
+    .await;
+    scene.kill(&lost).await;
+    scene.recover(survivor, json!({ "lost": lost, "allow_empty": true })).await;
+
+    publish(&rooms, &jobs, numbers(2..4)).await;
+    old.settle(&held[1], Verdict::Accept);
+    let mut new = Consumer::of(&rooms, &jobs, 2).await;
+    let delivered = new.take(2).await;
+    assert_eq!(texts(&delivered), ["2", "3"]);
+    new.settle(&delivered[0], REJECT);
+    assert_eq!(texts(&Consumer::of(&rooms, &dead, 2).await.take(2).await), ["0", "2"]);
     scene.end().await;
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use model::controller::recovery::{ForcedReplica, Installation, LogPosition, RecoveryRecord};
-use model::controller::{Image, Snapshot};
+use model::controller::{ControllerMachine, Snapshot};
 use model::{GroupId, ReplicaId};
 use raft::{Error, Group, Kind};
 use tokio::time::{sleep, timeout};
@@ -124,7 +124,7 @@ async fn install(cluster: &Cluster, node: u32) -> io::Result<()> {
         unknown: [GROUP].into(),
         ..Installation::default()
     };
-    let metadata = Snapshot { next_producer_id: NEXT_PRODUCER_ID, ..Image::default().snapshot() };
+    let metadata = Snapshot { next_producer_id: NEXT_PRODUCER_ID, ..ControllerMachine::default().snapshot() };
     cluster.nodes[&node].install_metadata(replica(node), installation, raft::encode_metadata(&metadata)).await
 }
 

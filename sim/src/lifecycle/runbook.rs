@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use model::NodeId;
+use model::controller::Duty;
 use node_admin::views::{Health, OperationView};
 use node_core::recovery::RecoveryReport;
 use serde_json::json;
@@ -169,6 +171,9 @@ async fn attempt_recovery(
     };
 
     let plan: RecoveryReport = world.send(request(true, RECOVERY_TIMEOUT)).await?;
+    if let Some(node) = world.with(|world| omitted_survivor(world, &plan)) {
+        return Err(format!("the plan omits the surviving node {node}"));
+    }
     let unheld = world.with(|world| writes_survive::unheld(world, &plan.survivors));
     // The plan counts too, because an interrupted recovery has no other report.
     world.with(|world| {
@@ -180,6 +185,14 @@ async fn attempt_recovery(
     let report: RecoveryReport = world.send(request(false, timeout)).await?;
     world.with(|world| writes_survive::excuse(world, &unheld, &report));
     Ok(())
+}
+
+/// A node whose directory survives, and that the plan does not list. A leaving node may have been removed.
+fn omitted_survivor(world: &World, plan: &RecoveryReport) -> Option<NodeId> {
+    let survivors =
+        world.members().filter(|(_, directory)| directory.was_ready && directory.is_registered(&world.image));
+    let mut nodes = survivors.map(|(_, directory)| NodeId(directory.node));
+    nodes.find(|node| !plan.survivors.contains(node) && world.image.duty(*node) != Some(Duty::Leaving))
 }
 
 /// The surviving metadata can be older than the operator's knowledge, so the list of lost nodes may need a correction.

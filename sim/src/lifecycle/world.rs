@@ -97,6 +97,9 @@ pub struct RecoveryProgress {
     pub is_unfinished: bool,
     /// The nodes that the unfinished recovery names as lost.
     pub lost: BTreeSet<u32>,
+    /// The surviving directories of the last attempt, and the writes that they held before the recovery.
+    pub stores: BTreeSet<StoreId>,
+    pub held: BTreeSet<usize>,
 }
 
 pub struct World {

@@ -299,6 +299,12 @@ impl SimDisk {
         self.state.lock().durable.meta.get(&keys::meta(kind, group, &[])).cloned()
     }
 
+    /// The values of all rows of a kind that a crash now could not lose.
+    pub fn durable_rows(&self, group: GroupId, kind: RowKind) -> Vec<Bytes> {
+        let rows = keys::meta(kind, group, &[])..keys::meta_end(kind, group);
+        self.state.lock().durable.meta.range(rows).map(|(_, value)| value.clone()).collect()
+    }
+
     /// A row as it was last written, synced or not.
     pub fn written_row(&self, group: GroupId, kind: RowKind) -> Option<Bytes> {
         self.state.lock().live.meta.get(&keys::meta(kind, group, &[])).cloned()

@@ -64,11 +64,12 @@ pub enum QueueEvent {
     Cancelled(String),
 }
 
-/// The queue's leader considered this node unresponsive, and redelivered the messages that a local consumer held.
+/// The messages that a local consumer held are redelivered. Either the queue's leader considered this node
+/// unresponsive, or the queue was recovered from a lost majority.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "messages of queue '{queue}' were redelivered to other consumers, because this node did not respond to the \
-     queue's leader"
+     queue's leader, or because the cluster was recovered"
 )]
 pub struct MessagesLost {
     pub queue: String,

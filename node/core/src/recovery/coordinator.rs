@@ -88,6 +88,9 @@ impl Run<'_> {
         let mut failures = BTreeMap::new();
         let mut unasked = survey.survivors(&image, lost);
         unasked.insert(me);
+        // A node that joined while this node was down may have the newest metadata. Only the directory knows it.
+        let members = self.recovery.peers.directory().members();
+        unasked.extend(members.iter().map(|member| member.node).filter(|node| !lost.contains(node)));
 
         while !unasked.is_empty() {
             for (node, response) in self.ask_nodes(&unasked, RecoverySurvey {}).await {
@@ -181,13 +184,19 @@ impl Run<'_> {
         for forced in plan.forced_replicas(&survey) {
             by_node.entry(forced.replica.node()).or_default().push(forced);
         }
+
+        // A damaged replica fails in every run, and must not keep the other partitions offline.
+        let mut result = Ok(());
         for (node, replicas) in by_node {
             let only_node = BTreeSet::from([node]);
             for chunk in replicas.chunks(REPLICAS_PER_QUESTION) {
-                report.add(self.step(&only_node, RecoveryStep::Force(chunk.to_vec())).await?);
+                match self.step(&only_node, RecoveryStep::Force(chunk.to_vec())).await {
+                    Ok(done) => report.add(done),
+                    Err(error) => result = result.and(Err(error)),
+                }
             }
         }
-        Ok(())
+        result
     }
 
     /// Repeats `step` until every node completes it, and each `awaited` group has had a leader that completed it.

@@ -1,10 +1,11 @@
 //! Answers the questions of a recovery on a surviving node, and carries out its steps.
 //! Invariant: steps run one at a time, and only with the token of this node's newest freeze.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
-use model::controller::recovery::{ForcedReplica, NodeSurvey};
+use model::controller::recovery::{ForcedReplica, NodeSurvey, StoredReplica};
 use model::named::{Named, Report};
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
@@ -20,6 +21,9 @@ use crate::rpc::requests::RecoveredMetadata;
 
 /// How long a survey waits to learn whether a silent node is only paused.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a survey waits for a damaged replica to repair itself, and how often it reads the disk meanwhile.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
+const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the controller may take to open with the recovered metadata.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(30);
 const SUPERSEDED: &str = "another recovery has started";
@@ -50,7 +54,7 @@ pub(super) async fn answer(recovery: &Recovery, question: RecoveryQuestion) -> R
 
 async fn survey(recovery: &Recovery, context: &Context) -> Result<NodeSurvey, RemoteError> {
     let heard = heard_nodes(recovery).await;
-    let mut replicas = raft::stored_replicas(&recovery.reader).await.map_err(RemoteError::failed)?;
+    let mut replicas = stored_replicas(recovery).await.map_err(RemoteError::failed)?;
     // A replica that fails to open is quarantined without a record on the disk.
     for (group, replica) in &mut replicas {
         replica.is_quarantined |= recovery.router.quarantined(*group).is_some();
@@ -59,13 +63,29 @@ async fn survey(recovery: &Recovery, context: &Context) -> Result<NodeSurvey, Re
     Ok(NodeSurvey { heard, replicas, record })
 }
 
-/// The registered nodes that may be running.
+/// The replicas on the disk. If the read finds damage in a running replica, this function waits for the repair: the
+/// controller and the shards are rewritten from memory (ADR 067), and a partition stores its state past the damage.
+async fn stored_replicas(recovery: &Recovery) -> io::Result<BTreeMap<GroupId, StoredReplica>> {
+    let is_running = |group: GroupId| recovery.router.raft(group).is_some_and(|raft| raft.quarantined().is_none());
+    let deadline = Instant::now() + REPAIR_TIMEOUT;
+    loop {
+        let replicas = raft::stored_replicas(&recovery.reader).await?;
+        let awaits_repair = replicas.iter().any(|(group, replica)| replica.is_quarantined && is_running(*group));
+        if !awaits_repair || Instant::now() >= deadline {
+            return Ok(replicas);
+        }
+        sleep(REPAIR_CHECK_INTERVAL).await;
+    }
+}
+
+/// The nodes that may be running.
 async fn heard_nodes(recovery: &Recovery) -> BTreeSet<NodeId> {
     // A node that has just started has not loaded its metadata yet.
     let image = raft::stored_image(&recovery.reader).await.unwrap_or_else(|_| recovery.image());
     let deadline = Instant::now() + SILENCE_TIMEOUT;
     loop {
-        let mut heard = BTreeSet::from_iter(image.nodes.keys().copied());
+        let mut heard = recovery.router.heard_nodes();
+        heard.extend(image.nodes.keys().copied());
         heard.retain(|node| !matches!(recovery.router.liveness(*node), Liveness::Missing | Liveness::Ended));
         if heard.iter().all(|node| recovery.is_alive(*node)) || Instant::now() >= deadline {
             return heard;

@@ -28,8 +28,13 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// See [`model::controller::recovery::RecoveryRecord::forced`].
 type Forced = BTreeMap<GroupId, u64>;
 
-/// Aborts the open transactions that have written to a forced group, since they could otherwise commit in part.
+/// Aborts the open transactions that have written to a forced group, since they could otherwise commit in part. Also
+/// voids the deliveries from forced queues, since a late acknowledgement could otherwise settle a new message.
 pub(super) async fn before_forcing(recovery: &Recovery, forced: &Forced, report: &mut StepReport) {
+    for group in forced.keys() {
+        recovery.0.queues.void_deliveries(*group);
+    }
+
     let mut leaders = leaders(recovery, forced, report);
     leaders.retain(|local| !forced.contains_key(&local.group()));
 

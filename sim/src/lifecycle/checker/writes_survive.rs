@@ -14,24 +14,42 @@ use crate::lifecycle::world::World;
 
 const NAME: &str = "C1 WritesSurvive";
 
-/// The writes so far that are in no log on the disks of `survivors`.
-pub fn unheld(world: &World, survivors: &[NodeId]) -> Vec<usize> {
+/// The writes so far that no disk of `survivors` holds. A write that an interrupted recovery has destroyed still counts
+/// as held, unless a further disk is lost.
+pub fn unheld(world: &mut World, survivors: &[NodeId]) -> Vec<usize> {
     let groups: BTreeSet<GroupId> = world.writes.iter().map(|write| write.group).collect();
+    let mut stores = BTreeSet::new();
     let mut held = BTreeSet::new();
     for directory in survivors.iter().filter_map(|node| world.directory(world.host_of(node.0)?)) {
+        stores.extend(directory.store);
         for group in &groups {
-            held.extend(writes_in_log(&directory.disk, *group));
+            held.extend(writes_in_replica(&directory.disk, *group));
         }
     }
-    (0..world.writes.len()).filter(|number| !held.contains(number)).collect()
+
+    let progress = &mut world.recovery;
+    if progress.is_unfinished && progress.stores.is_subset(&stores) {
+        held.append(&mut progress.held);
+    }
+    progress.stores = stores;
+    progress.held = held;
+    (0..world.writes.len()).filter(|number| !world.recovery.held.contains(number)).collect()
 }
 
-/// A quarantined replica holds nothing, because the cluster must not trust its log.
-fn writes_in_log(disk: &SimDisk, group: GroupId) -> Vec<usize> {
-    let is_quarantined = disk.durable_row(group, RowKind::Verdict).is_some();
-    let Some((last, _term)) = disk.durable_last(group).filter(|_| !is_quarantined) else { return Vec::new() };
-    let entries = (0..=last).rev().map_while(|index| disk.durable(group, index));
-    entries.flat_map(|entry| writes_in(&decompressed(entry).1)).collect()
+/// The writes in the snapshot and in the log. A quarantined replica holds nothing, because the cluster must not trust
+/// its data.
+fn writes_in_replica(disk: &SimDisk, group: GroupId) -> Vec<usize> {
+    if disk.durable_row(group, RowKind::Verdict).is_some() {
+        return Vec::new();
+    }
+
+    let snapshot = disk.durable_rows(group, RowKind::Snapshot);
+    let mut writes: Vec<usize> = snapshot.iter().flat_map(|row| writes_in(row)).collect();
+    if let Some((last, _term)) = disk.durable_last(group) {
+        let entries = (0..=last).rev().map_while(|index| disk.durable(group, index));
+        writes.extend(entries.flat_map(|entry| writes_in(&decompressed(entry).1)));
+    }
+    writes
 }
 
 /// Allows the loss of the `unheld` writes in the logs that `report` names.

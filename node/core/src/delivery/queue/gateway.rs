@@ -255,6 +255,13 @@ impl QueueGateway {
         }
     }
 
+    /// Takes the messages of the queue whose log is `group` away from this node's consumers, for a recovery.
+    pub(crate) fn void_deliveries(&self, group: GroupId) {
+        if let Some(link) = self.linked(group) {
+            link.void_deliveries();
+        }
+    }
+
     /// Drops all links when the node stops.
     pub(crate) fn drop_links(&self) {
         let links = std::mem::take(&mut *self.0.links.lock());

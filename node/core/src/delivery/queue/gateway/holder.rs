@@ -120,15 +120,18 @@ impl Consumer {
         let reason = NotAdmitted::of(refused, self.joined.is_none());
         match reason {
             NotAdmitted::Exclusive => self.finish_join(Err(ConsumeError::Exclusive)),
-            NotAdmitted::MessagesLost => {
-                let lost = MessagesLost { queue: queue.to_owned() };
-                match self.signals.lost.take() {
-                    Some(watcher) => drop(watcher.send(lost)),
-                    None => drop(self.events.send(QueueEvent::Cancelled(lost.to_string()))),
-                }
-            }
+            NotAdmitted::MessagesLost => self.report_loss(queue),
         }
         reason
+    }
+
+    /// Notifies the consumer that it no longer holds its messages of `queue`.
+    pub(super) fn report_loss(self, queue: &str) {
+        let lost = MessagesLost { queue: queue.to_owned() };
+        match self.signals.lost {
+            Some(watcher) => drop(watcher.send(lost)),
+            None => drop(self.events.send(QueueEvent::Cancelled(lost.to_string()))),
+        }
     }
 }
 

@@ -151,6 +151,11 @@ impl Link {
         self.progress.notify_waiters();
     }
 
+    pub(super) fn void_deliveries(&self) {
+        self.change(|state| state.void_deliveries(&self.queue.name));
+        self.progress.notify_waiters();
+    }
+
     /// Waits until all requeues and rejections made so far on this link are committed. Plain acknowledgements are not
     /// awaited, because they do not change which messages are ready.
     pub(super) async fn verdicts_committed(&self) {

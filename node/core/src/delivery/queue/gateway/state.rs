@@ -148,6 +148,8 @@ pub(super) struct State {
     departing: BTreeMap<u64, oneshot::Sender<()>>,
     last_consumer: u64,
     last_serial: u64,
+    /// The deliveries up to this `Held::serial` are void: see [`State::void_deliveries`].
+    void_serial: u64,
     /// The consumers whose state the next sync must report to the leader.
     changed: BTreeSet<u64>,
     /// The consumers whose departure has yet to be reported to the leader.
@@ -432,7 +434,23 @@ impl State {
 
     /// Returns the settlements of a failed request to the front of the buffer, so that they are resent.
     pub(super) fn settle_again(&mut self, again: Vec<PendingSettlement>) {
-        again.into_iter().rev().for_each(|pending| self.settling.push_front(pending));
+        for pending in again.into_iter().rev().filter(|pending| pending.serial > self.void_serial) {
+            self.settling.push_front(pending);
+        }
+    }
+
+    /// Rejects the consumers that hold messages, and drops all uncommitted settlements. After a recovery has shortened
+    /// the queue's log, their offsets can belong to new messages.
+    pub(super) fn void_deliveries(&mut self, queue: &str) {
+        for (number, consumer) in self.consumers.extract_if(.., |_, consumer| !consumer.held.is_empty()) {
+            consumer.report_loss(queue);
+            self.gone.insert(number);
+        }
+        self.gone.extend(std::mem::take(&mut self.departed).into_keys());
+
+        self.void_serial = self.last_serial;
+        self.settling.clear();
+        self.progress.uncommitted.clear();
     }
 
     /// Forgets the deliveries whose settlements the leader has committed. A departed consumer that holds nothing more

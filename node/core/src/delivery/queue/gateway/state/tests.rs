@@ -53,6 +53,24 @@ fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_on
 }
 
 #[test]
+fn a_void_delivery_is_neither_reported_nor_settled() {
+    let (mut state, number) = holding();
+    let item = Item { consumer: number, offset: 8, failures: 0, redelivered: false, part: 0 };
+    state.hold(&item, &Bytes::new());
+    let mut lost = state.watch_loss(number);
+    let (idle, _unread) = state.join(&ConsumerSpec::default(), mpsc::unbounded_channel().0, oneshot::channel().0);
+    let awaited = state.settle_awaited(number, 7, Verdict::Accept).expect("the consumer is known");
+    let in_flight = state.take_settlements();
+
+    state.void_deliveries("jobs");
+    state.settle_again(in_flight);
+    state.settle(number, 8, Verdict::Accept);
+    assert!(state.take_settlements().is_empty() && state.progress.has_committed(awaited));
+    assert_eq!(lost.try_recv(), Ok(MessagesLost { queue: "jobs".to_owned() }));
+    assert_eq!(Vec::from_iter(state.all_consumers().iter().map(|listed| listed.consumer)), [idle]);
+}
+
+#[test]
 fn a_consumer_that_the_leader_leaves_undecided_is_reported_again_and_then_keeps_its_place() {
     let (mut state, number) = holding();
     let listed = SyncReport { consumers: vec![number], ..report(1) };
