@@ -43,7 +43,7 @@ mod tests {
 
     use tokio::time::timeout;
 
-    use super::super::{RocksEngine, RocksOptions};
+    use super::super::{RocksEngine, RocksOptions, wait_closed};
     use crate::{Engine, Options, Writer};
 
     const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,20 +58,26 @@ mod tests {
     async fn a_panic_of_a_thread_closes_an_idle_store_and_names_the_thread() {
         let folder = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
-        let (writer, _reader) = crate::open(engine.clone(), Options::default()).unwrap();
+        let (writer, reader) = crate::open(engine.clone(), Options::default()).unwrap();
 
         engine.threads.spawn("storage-drill", || panic!("the thread was told to fail")).unwrap();
         assert_eq!(why_closed(&writer).await, "the thread 'storage-drill' panicked");
+
+        drop((engine, writer, reader));
+        assert!(wait_closed(folder.path(), WAIT_TIMEOUT));
     }
 
     #[tokio::test]
     async fn a_panic_on_the_committers_thread_closes_the_store() {
         let folder = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
-        let (writer, _reader) = crate::open(engine, Options::default()).unwrap();
+        let (writer, reader) = crate::open(engine, Options::default()).unwrap();
 
         writer.put(Vec::new(), Box::new(|_| panic!("the committer was told to fail")));
         assert_eq!(why_closed(&writer).await, "the storage writer has stopped");
+
+        drop((writer, reader));
+        assert!(wait_closed(folder.path(), WAIT_TIMEOUT));
     }
 
     #[tokio::test]
