@@ -99,11 +99,11 @@ impl SimDisk {
         self.damage_entry(entry, ReadError::Io.to_error()).is_some()
     }
 
-    /// Like [`Self::add_bad_sector`], under the group's first row of `kind`. Returns false if no such row is durable.
+    /// Like [`Self::add_bad_sector`], under the group's first row of `kind`. Returns false if there is no such row.
     pub fn add_bad_sector_in_rows(&self, group: GroupId, kind: RowKind) -> bool {
         let mut state = self.state.lock();
         let rows = keys::meta(kind, group, &[])..keys::meta_end(kind, group);
-        let Some(key) = state.durable.meta.range(rows).next().map(|(key, _)| key.clone()) else { return false };
+        let Some(key) = state.live.meta.range(rows).next().map(|(key, _)| key.clone()) else { return false };
         state.faults.reads.add(Table::Meta, key, ReadError::Io.to_error());
         true
     }
