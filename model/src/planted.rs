@@ -171,6 +171,7 @@ bugs! {
     PausedTargetGivenUp = "an operation gives up a target node after a few missed heartbeats, and still reports success (a rebalance moves nothing)",
     ReadErrorIgnored = "a repeated EIO does not count as damage (consumers stall at a bad sector although other replicas are intact)",
     RecoveryPicksShortestLog = "a recovery continues a partition from its shortest surviving log (writes that a surviving disk held are lost)",
+    RecoveryHidesLoss = "a recovery does not name the partitions that may have lost writes",
     HealthOmitsLeaderless = "health does not report the partitions that have no leader",
 }
 

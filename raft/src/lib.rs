@@ -75,7 +75,9 @@ pub use reserve::DiskReserve;
 pub use sleep::rules::{ClusterView, Neighbour};
 pub use status::{Mark, Metrics, Status, purged_index, voted_term};
 pub use storage::identity::Terms;
-pub use stored::{decode_metadata, encode_metadata, stored_image, stored_metadata, stored_replicas};
+pub use stored::{
+    decode_metadata, encode_metadata, is_recovery_unfinished, stored_image, stored_metadata, stored_replicas,
+};
 pub use transport::{Frame, Lane, Transport, TransportError};
 pub use wire::compression_saved_bytes;
 

@@ -19,7 +19,7 @@ use crate::recovery::AppliedRow;
 use crate::settings::FRAME_BYTES;
 use crate::snapshot::image_codec;
 use crate::types::{Ballot, EntryPayload, Position, SMALL_BYTES_MAX, from_payload, invalid, log_id};
-use crate::{Kind, owner, quarantine, snapshot};
+use crate::{Kind, owner, quarantine, recovery_record, snapshot};
 
 /// The metadata at the end of the controller's log on this disk, including entries that may not be committed. A disk
 /// without a controller replica has the empty image.
@@ -57,6 +57,15 @@ pub(crate) async fn committed_image(reader: &Reader) -> io::Result<Arc<Image>> {
     let committed: Option<Position> = read_row(reader, GroupId::CONTROLLER, RowKind::Committed)?;
     let end = committed.map_or(0, |committed| committed.index + 1);
     image_of(replay(reader, GroupId::CONTROLLER, Kind::Controller, end).await?)
+}
+
+/// Whether this node has taken part in a recovery that has not finished.
+///
+/// # Errors
+/// The disk fails.
+pub async fn is_recovery_unfinished(reader: &Reader) -> io::Result<bool> {
+    let record = reader.on_read_thread(recovery_record::read).await.map_err(|error| failed(&error))??;
+    Ok(record.token.is_some())
 }
 
 /// Every replica on this disk. A replica with a damaged log is reported as quarantined and without entries.

@@ -260,26 +260,46 @@ impl Router {
         self.role_changed(GroupId::CONTROLLER);
         self.leads.get(|group| {
             let role = self.role(group).filter(|role| role.is_leader)?;
-            Some(Led { term: role.term, behind: self.local(group).map(|local| local.behind()).unwrap_or_default() })
+            Some(Led { term: role.term, behind: self.behind_here(group) })
         })
     }
 
     /// The nodes whose replica of `group` is out of sync, according to its leader. Does not check that nodes are alive.
     pub fn behind(&self, group: GroupId) -> BTreeSet<NodeId> {
-        match self.leader(group).node {
-            Some(node) if node == self.node => self.local(group).map(|local| local.behind()),
-            Some(node) => self.peers.read().get(&node).and_then(|peer| Some(peer.leads.get(&group)?.behind.clone())),
-            None => None,
-        }
-        .unwrap_or_default()
+        let Some((leader, mut behind)) = self.leader_and_behind(group) else { return BTreeSet::new() };
+        behind.remove(&leader);
+        behind
     }
 
-    /// Updates the in-sync replicas of the partitions led here. `is_changing` says whose replicas are being changed.
-    pub fn update_in_sync(&self, max: Duration, is_changing: impl Fn(GroupId) -> bool) {
+    /// Whether the leader of `group` reports that no quorum answers it.
+    pub fn has_leader_without_quorum(&self, group: GroupId) -> bool {
+        self.leader_and_behind(group).is_some_and(|(leader, behind)| behind.contains(&leader))
+    }
+
+    /// The leader of `group`, and its [`Led::behind`].
+    fn leader_and_behind(&self, group: GroupId) -> Option<(NodeId, BTreeSet<NodeId>)> {
+        let leader = self.leader(group).node?;
+        if leader == self.node {
+            return Some((leader, self.behind_here(group)));
+        }
+        Some((leader, self.peers.read().get(&leader)?.leads.get(&group)?.behind.clone()))
+    }
+
+    /// [`Led::behind`] of a group that this node leads.
+    fn behind_here(&self, group: GroupId) -> BTreeSet<NodeId> {
+        let mut behind = self.local(group).map(|local| local.behind()).unwrap_or_default();
+        if self.role(group).is_some_and(|role| role.is_leader && !role.leads) {
+            behind.insert(self.node);
+        }
+        behind
+    }
+
+    /// Updates the in-sync replicas of the partitions led here.
+    pub fn update_in_sync(&self, max: Duration) {
         for (group, led) in self.leads().iter() {
             let Some(local) = self.local(*group) else { continue };
-            local.update_in_sync(max, || is_changing(*group));
-            if local.behind() != led.behind {
+            local.update_in_sync(max);
+            if self.behind_here(*group) != led.behind {
                 self.role_changed(*group);
             }
         }

@@ -292,8 +292,11 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
     let frozen = scene.nodes[&1].rooms();
     let says_so = || frozen.cluster.readiness().reason.contains("repeat `flotilla cluster recover`");
     eventually("the node reports the interrupted recovery", says_so).await;
+    let is_reported = async || scene.v1(1).await.get("/v1/health").await.to_string().contains("recovery_unfinished");
+    assert!(is_reported().await);
 
     scene.recover(2, json!({ "lost": [3] })).await;
+    assert!(!is_reported().await);
     scene.continues(partition).await;
     scene.end().await;
 }

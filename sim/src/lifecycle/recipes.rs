@@ -49,6 +49,12 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(AT_ONCE, Action::Lose { node: 5 });
             generator.then(3_000..4_000, Action::Recover { interrupt_ms: None });
         }
+        Bug::RecoveryHidesLoss => {
+            generator.then_for(AT_ONCE, 5_000..6_000, Action::Outage { node: 1, cause: Outage::Kill });
+            generator.then(3_500..4_000, Action::Lose { node: 2 });
+            generator.then(AT_ONCE, Action::Lose { node: 3 });
+            generator.then(3_000..4_000, Action::Recover { interrupt_ms: None });
+        }
         Bug::HealthOmitsLeaderless => {
             for node in [2, 3] {
                 generator.then_for(AT_ONCE, 12_000..13_000, Action::Outage { node, cause: Outage::Kill });

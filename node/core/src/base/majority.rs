@@ -28,15 +28,8 @@ pub(super) fn is_lacking(base: &Base, group: GroupId, is_down: impl Fn(NodeId) -
 
     let Some(placed) = placed else { return false };
     let original: BTreeSet<ReplicaId> = placed.before().collect();
-    if has_no_majority(&[original], is_absent) {
-        return true;
-    }
-
-    // The image does not say whether the new replicas vote yet, but a leader without a quorum lists itself as out of
-    // sync.
-    is_changing
-        && placed.replicas.iter().copied().any(is_absent)
-        && base.router.leader(group).node.is_some_and(|leader| base.router.behind(group).contains(&leader))
+    // During a change, the image does not say whether the new replicas vote yet. Only the leader knows.
+    has_no_majority(&[original], is_absent) || (is_changing && base.router.has_leader_without_quorum(group))
 }
 
 /// Whether the replica's node runs a newer replica of `group`.

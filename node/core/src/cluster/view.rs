@@ -222,9 +222,7 @@ impl Cluster {
 
     /// Updates the in-sync replicas of the partitions led here.
     pub fn update_in_sync(&self) {
-        let image = self.image();
-        let is_changing = |group: GroupId| image.placed(group).is_some_and(|placed| placed.is_changing);
-        self.router.update_in_sync(self.config.raft.replica_lag_max, is_changing);
+        self.router.update_in_sync(self.config.raft.replica_lag_max);
     }
 
     /// Counts the partitions led here with fewer replicas alive and in sync than placed, for the metrics.

@@ -65,6 +65,8 @@ pub enum Finding {
     CertificateInvalid { node: u32, reason: String },
     /// A node is running but is not ready to serve clients.
     NodeUnready { node: u32, reason: String },
+    /// `flotilla cluster recover` is running, or was interrupted.
+    RecoveryUnfinished,
     /// Within the last hour, a second process at the peer address `address` used the id of a running node.
     DuplicateNode { node: u32, address: String },
     /// Some of the cluster's initial nodes have not registered.
@@ -254,6 +256,7 @@ impl Finding {
             Self::MigrationUnattended { .. } => warning("migration_unattended"),
             Self::MigrationWritesRefused { .. } => warning("migration_writes_refused"),
             Self::IssuerUnreachable { .. } => warning("issuer_unreachable"),
+            Self::RecoveryUnfinished => warning("recovery_unfinished"),
             Self::DuplicateNode { .. } => warning("duplicate_node"),
             Self::IssuersDiffer { .. } => warning("issuers_differ"),
             Self::CopyWaiting { .. } => warning("copy_waiting"),
@@ -321,6 +324,7 @@ impl Finding {
             }
             Self::IssuerUnreachable { node, reason } => format!("node {node} cannot fetch the keys of {reason}"),
             Self::NodeUnready { node, reason } => format!("node {node} is not ready: {reason}"),
+            Self::RecoveryUnfinished => "a recovery from a lost majority is running or was interrupted".to_owned(),
             Self::DuplicateNode { node, address } => {
                 format!("a second process at {address} used the id of the running node {node}, and was rejected")
             }
@@ -395,6 +399,7 @@ impl Finding {
             }
             Self::IssuerUnreachable { .. } => "Check the issuer, and the node's `oauth` settings.",
             Self::IssuersDiffer { .. } => "Give all nodes the same `oauth` settings.",
+            Self::RecoveryUnfinished => "If `flotilla cluster recover` is not running, repeat the command.",
             Self::DuplicateNode { .. } => "Check which of the two has the original data directory, and keep both.",
             Self::CopyWaiting { .. } => "Free disk space on the node, or cancel the moves in `flotilla operation ls`.",
             Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",

@@ -31,6 +31,7 @@ use crate::rpc::requests::{Digests, DiskContents, Duplicates, Security, Sizes};
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
 const ELECTION: Duration = Duration::from_millis(1_500);
 const POLL: Duration = Duration::from_millis(50);
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Finding long transactions takes two rounds of requests. This is enough time for one of them to time out.
 const TRANSACTIONS_TIMEOUT: Duration = Duration::from_millis(3_500);
 
@@ -42,19 +43,21 @@ impl Monitor {
     }
 
     pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
-        let (nodes, mut reported, damaged, low_disks, limits, mut leaderless, migrations) = tokio::join!(
+        let (nodes, mut reported, damaged, low_disks, limits, mut leaderless, migrations, recovery) = tokio::join!(
             self.cluster.nodes_with_state(),
             Box::pin(self.reported_findings()),
             Box::pin(self.damage_of_all_nodes()),
             self.low_disks(),
             Box::pin(self.limit_findings()),
             self.leaderless_after_elections(),
-            Box::pin(migration_findings(self))
+            Box::pin(migration_findings(self)),
+            self.unfinished_recovery()
         );
         reported.extend(damaged);
         reported.extend(low_disks);
         reported.extend(limits);
         reported.extend(migrations);
+        reported.extend(recovery);
         leaderless.retain(|group| self.is_still_leaderless(*group));
         leaderless.retain(|group| !group.is_partition() || !planted::is(Bug::HealthOmitsLeaderless));
 
@@ -89,6 +92,12 @@ impl Monitor {
         reports.into_iter().flat_map(|(node, report)| damage_findings(&image, node, report.damaged)).collect()
     }
 
+    /// Other findings report a disk that fails or hangs.
+    async fn unfinished_recovery(&self) -> Option<Finding> {
+        let is_unfinished = timeout(DISK_TIMEOUT, raft::is_recovery_unfinished(&self.reader)).await;
+        matches!(is_unfinished, Ok(Ok(true))).then_some(Finding::RecoveryUnfinished)
+    }
+
     async fn low_disks(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for node in self.disk_alarms() {
@@ -112,7 +121,12 @@ impl Monitor {
 
     fn is_still_leaderless(&self, group: GroupId) -> bool {
         let exists = !group.is_partition() || self.image().placed(group).is_some();
-        exists && self.leader(group).node.is_none()
+        exists && self.is_leaderless(group)
+    }
+
+    /// A leader without a quorum serves no client. Its voters may lack their replicas although their nodes run.
+    fn is_leaderless(&self, group: GroupId) -> bool {
+        self.leader(group).node.is_none() || self.router.has_leader_without_quorum(group)
     }
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
@@ -165,7 +179,7 @@ impl Monitor {
     fn leaderless(&self) -> Vec<GroupId> {
         let image = self.image();
         let groups = image.topics.values().flat_map(|topic| &topic.partitions).map(|partition| partition.group);
-        groups.chain([GroupId::CONTROLLER]).filter(|group| self.leader(*group).node.is_none()).collect()
+        groups.chain([GroupId::CONTROLLER]).filter(|group| self.is_leaderless(*group)).collect()
     }
 
     fn judge(&self, nodes: &[NodeReport], leaderless: &[GroupId], reported: Vec<Finding>) -> Vec<Finding> {
@@ -263,7 +277,7 @@ impl Monitor {
     fn judge_replicas(&self, nodes: usize, findings: &mut Vec<Finding>) {
         let image = self.image();
         let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        let led = partitions.filter(|partition| self.leader(partition.group).node.is_some());
+        let led = partitions.filter(|partition| !self.is_leaderless(partition.group));
         if let count @ 1.. = led.filter(|partition| self.is_under_replicated(partition)).count() {
             findings.push(Finding::UnderReplicated { partitions: count as u64 });
         }

@@ -11,6 +11,7 @@ impl Finding {
             Self::ReplicasDiffer { .. } => "#replicas-differ",
             Self::ReplicaDamaged { .. } => "#a-corrupt-replica-is-quarantined",
             Self::NoMajority { .. } | Self::NoController => "#quorum-is-lost-a-majority-of-nodes-is-down",
+            Self::RecoveryUnfinished => "#two-nodes-are-gone-for-good",
             Self::Leaderless { .. } => "#offline-partitions-have-no-leader",
             Self::DiskLow { .. } => "#a-disk-is-full",
             Self::CopyWaiting { .. } => "#a-copy-waits-for-disk-space",

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 
 use model::controller::Image;
 use model::controller::recovery::{LogOutcome, LogPlan, Plan, Survey};
+use model::planted::{self, Bug};
 use model::{GroupId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -170,7 +171,7 @@ fn describe_log(image: &Image, log: &LogPlan) -> Option<RecoveredLog> {
         queue: queue.map(|queue| queue.name.clone()),
         vhost: queue.map(|queue| queue.vhost.clone()),
         outcome,
-        may_have_lost_writes: outcome != RecoveryOutcome::Intact,
+        may_have_lost_writes: outcome != RecoveryOutcome::Intact && !planted::is(Bug::RecoveryHidesLoss),
         source: log.source.filter(|_| outcome != RecoveryOutcome::Empty).map(ReplicaId::node),
         replicas: log.nodes.clone(),
     })

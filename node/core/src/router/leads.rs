@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Led {
     pub term: u64,
-    /// Nodes whose replica is not in sync ([`super::lag`]).
+    /// Nodes whose replica is not in sync ([`super::lag`]). A leader that no quorum answers lists itself too.
     pub behind: BTreeSet<NodeId>,
 }
 

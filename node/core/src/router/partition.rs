@@ -107,10 +107,7 @@ impl LocalPartition {
     }
 
     /// Updates the set of followers that are out of sync. `max` is the time that they may lag.
-    ///
-    /// A leader that has no quorum during a change of replicas lists itself too. Nodes without a replica cannot work
-    /// that out, because they do not know which replicas vote (`base::majority`).
-    pub fn update_in_sync(&self, max: Duration, is_changing: impl FnOnce() -> bool) {
+    pub fn update_in_sync(&self, max: Duration) {
         let is_far_behind = |replica| self.raft.is_caught_up(replica) == Ok(false);
         let mut lag = self.lag.lock();
         // Sleeping followers have confirmed that they hold the whole log, and send no answers while they sleep.
@@ -121,11 +118,6 @@ impl LocalPartition {
                 BTreeSet::new()
             }
         };
-
-        let role = self.role();
-        if role.is_leader && !role.leads && is_changing() {
-            lag.1.insert(self.raft.replica().node());
-        }
     }
 
     /// The nodes that were out of sync at the last check, if that check was in the current term.
