@@ -175,18 +175,23 @@ impl<'a> Scheduler<'a> {
         self.targets.get(&node).copied().unwrap_or(TargetState::Leaving)
     }
 
-    /// The target of the move that is in the worst state, unless all are ready.
+    /// The node in the worst state among those that the move needs, unless all are ready. A move needs its targets. It
+    /// can start only if a majority of its new nodes is available, so it may need the nodes that keep a replica too.
     fn obstacle(&self, one: &Move) -> Option<(TargetState, NodeId)> {
-        one.targets().map(|node| (self.state_of(node), node)).max().filter(|(state, _)| *state != TargetState::Ready)
+        let available = one.to.iter().filter(|node| self.state_of(**node) < TargetState::Down).count();
+        let cannot_start = available <= one.to.len() / 2 && self.image.move_state(one) == MoveState::Waiting;
+        let needed = one.to.iter().filter(|node| cannot_start || !one.from.contains(node));
+        needed.map(|node| (self.state_of(*node), *node)).max().filter(|(state, _)| *state != TargetState::Ready)
     }
 
     fn is_given_up(&self, one: &Move) -> bool {
-        one.targets().any(|node| self.state_of(node).is_given_up())
+        self.obstacle(one).is_some_and(|(state, _)| state.is_given_up())
     }
 
     /// The move with other nodes in place of its given-up targets. Counts the new copies in `fleet`.
     fn replace_targets(&self, fleet: &mut Fleet, one: &Move) -> Option<Move> {
-        let to = balance::replace(fleet, one, |node| self.state_of(node).is_given_up())?;
+        let to = balance::replace(fleet, one, |node| self.state_of(node).is_given_up());
+        let to = to.filter(|to| *to != one.to)?;
         fleet.count_copies(&[Move { from: one.to.clone(), to: to.clone(), ..one.clone() }]);
         Some(Move { to, ..one.clone() })
     }

@@ -173,11 +173,6 @@ impl Router {
         node != self.node && silent >= time.max(self.dead_after)
     }
 
-    /// Whether `node` is this node, or has sent a heartbeat since `then`.
-    pub fn is_heard_since(&self, node: NodeId, then: Instant) -> bool {
-        node == self.node || self.peers.read().get(&node).is_some_and(|peer| peer.seen >= then)
-    }
-
     /// The other nodes that are alive.
     pub fn heard_nodes(&self) -> BTreeSet<NodeId> {
         self.peers.read().iter().filter(|(_, peer)| peer.lives(self.dead_after)).map(|(node, _)| *node).collect()

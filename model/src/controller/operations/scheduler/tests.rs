@@ -124,6 +124,18 @@ fn nodes(ids: [u32; 3]) -> Vec<NodeId> {
 }
 
 #[test]
+fn a_move_needs_a_majority_of_its_new_nodes_to_start() {
+    let mut world = World::new();
+    world.start(OperationKind::Decommission(NodeId(3)), 0..1, |_| 4);
+    world.states.extend([(1, TargetState::Down), (2, TargetState::Down)]);
+    assert_eq!(world.round(1).progress.note, "waiting because node 2 is down");
+
+    world.states.insert(2, TargetState::Leaving);
+    let note = "skipped 1 move(s) because node 2 is decommissioned: t-0. Start the operation again for a new plan";
+    assert_eq!(world.round(1).standing, Standing::Failed(note.to_owned()));
+}
+
+#[test]
 fn moves_wait_for_a_target_that_is_down_or_full_and_then_continue() {
     for (state, why) in [(TargetState::Down, "is down"), (TargetState::Full, "has too little disk space")] {
         let mut world = World::new();
