@@ -81,10 +81,14 @@ impl RaftGroups {
         if log_status.leader != Some(group.replica()) {
             return;
         }
-        if !group.status().borrow().quorum_contact && group.sleep_state().alarm_is_due() {
-            for other in &others {
-                group.spawn(self.send(group, other.replica, Call::Wake));
+        // An offer would count as quorum contact until it fails.
+        if !group.status().borrow().quorum_contact {
+            if group.sleep_state().alarm_is_due() {
+                for other in &others {
+                    group.spawn(self.send(group, other.replica, Call::Wake));
+                }
             }
+            return;
         }
         if group.sleep_state().is_transferring(log_status.term) {
             return;
