@@ -404,11 +404,7 @@ impl Finding {
             Self::CopyWaiting { .. } => "Free disk space on the node, or cancel the moves in `flotilla operation ls`.",
             Self::FoundersMissing { .. } => "Start every node that is listed in `seeds`.",
             Self::UnderReplicated { .. } => "Do not stop another node until these replicas are in sync.",
-            Self::ArchiveDamaged { .. } => {
-                "If the newest recovery point is affected, a new full backup starts automatically. Check what else \
-                 changes objects in the archive location, for example a lifecycle rule. Then run `flotilla archive \
-                 verify`."
-            }
+            Self::ArchiveDamaged { .. } => ARCHIVE_DAMAGED_ADVICE,
             Self::NodeStalls { .. } => "Give the node more CPU, or raise `raft.node_dead_after` on all nodes.",
             Self::ClockWrong { .. } => {
                 "Synchronize the clock with NTP. A second wrong clock can make messages expire early."
@@ -454,6 +450,10 @@ impl Finding {
 
 const NO_MAJORITY_ADVICE: &str = "Start the unreachable nodes, or fix the network. Until then, most writes fail. If \
                                   the nodes are lost for good, run `flotilla cluster recover`.";
+
+const ARCHIVE_DAMAGED_ADVICE: &str = "If the newest recovery point is affected, a new full backup starts \
+                                      automatically. Check what else changes objects in the archive location, for \
+                                      example a lifecycle rule. Then run `flotilla archive verify`.";
 
 fn leaderless_advice(pinning_groups: &[String]) -> String {
     let advice = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \

@@ -78,16 +78,19 @@ async fn stored_replicas(recovery: &Recovery) -> io::Result<BTreeMap<GroupId, St
     }
 }
 
-/// The nodes that may be running. A node may have been turned off a moment ago, so only new heartbeats count.
+/// The nodes that may be running.
 async fn heard_nodes(recovery: &Recovery) -> BTreeSet<NodeId> {
     // A node that has just started has not loaded its metadata yet.
     let image = raft::stored_image(&recovery.reader).await.unwrap_or_else(|_| recovery.image());
-    let began = Instant::now();
+    // A node that was turned off a moment ago still counts as alive.
+    sleep(recovery.config.raft.node_dead_after.min(SILENCE_TIMEOUT / 2)).await;
+
+    let deadline = Instant::now() + SILENCE_TIMEOUT;
     loop {
         let mut heard = recovery.router.heard_nodes();
         heard.extend(image.nodes.keys().copied());
         heard.retain(|node| !matches!(recovery.router.liveness(*node), Liveness::Missing | Liveness::Ended));
-        if heard.iter().all(|node| recovery.router.is_heard_since(*node, began)) || began.elapsed() >= SILENCE_TIMEOUT {
+        if heard.iter().all(|node| recovery.is_alive(*node)) || Instant::now() >= deadline {
             return heard;
         }
         sleep(RETRY_INTERVAL).await;
