@@ -271,9 +271,9 @@ impl Router {
         behind
     }
 
-    /// Whether the leader of `group` reports that no quorum answers it.
-    pub fn has_leader_without_quorum(&self, group: GroupId) -> bool {
-        self.leader_and_behind(group).is_some_and(|(leader, behind)| behind.contains(&leader))
+    /// Whether a quorum answers the leader of `group`, by the leader's own report. `None` if there is no such report.
+    pub fn leader_has_quorum(&self, group: GroupId) -> Option<bool> {
+        self.leader_and_behind(group).map(|(leader, behind)| !behind.contains(&leader))
     }
 
     /// The leader of `group`, and its [`Led::behind`].

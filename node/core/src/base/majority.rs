@@ -29,7 +29,7 @@ pub(super) fn is_lacking(base: &Base, group: GroupId, is_down: impl Fn(NodeId) -
     let Some(placed) = placed else { return false };
     let original: BTreeSet<ReplicaId> = placed.before().collect();
     // During a change, the image does not say whether the new replicas vote yet. Only the leader knows.
-    has_no_majority(&[original], is_absent) || (is_changing && base.router.has_leader_without_quorum(group))
+    has_no_majority(&[original], is_absent) || (is_changing && base.router.leader_has_quorum(group) == Some(false))
 }
 
 /// Whether the replica's node runs a newer replica of `group`.

@@ -124,9 +124,9 @@ impl Monitor {
         exists && self.is_leaderless(group)
     }
 
-    /// A leader without a quorum serves no client. Its voters may lack their replicas although their nodes run.
+    /// A node that runs may have lost its replica, so only the leader's own report of a quorum counts.
     fn is_leaderless(&self, group: GroupId) -> bool {
-        self.leader(group).node.is_none() || self.router.has_leader_without_quorum(group)
+        self.leader(group).node.is_none() || self.router.leader_has_quorum(group) != Some(true)
     }
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
