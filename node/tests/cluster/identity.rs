@@ -24,7 +24,7 @@ fn elsewhere(world: &World, node: u32) -> Config {
     config
 }
 
-/// Waits until the node stops by itself, and returns its error.
+/// Waits until the node exits without being stopped, and returns its error.
 async fn exit_of(mut node: Node) -> String {
     let error = timeout(WAIT_TIMEOUT, node.failed()).await.expect("the node stops");
     node.kill().await;

@@ -324,7 +324,7 @@ impl Cluster {
         }
     }
 
-    /// Finishes an operation whose moves are done, with `note`. A decommission goes on until its node may stop.
+    /// Finishes an operation whose moves are done, with `note`. A decommission continues until its node may stop.
     async fn conclude(&self, operation: &Operation, mut progress: Progress, note: String) -> Result<(), NotBegun> {
         if let OperationKind::Decommission(node) = operation.kind {
             if self.image().is_used(node) {
