@@ -8,6 +8,7 @@ export RUSTC_WRAPPER ?= $(CURDIR)/deploy/rustc
 PRODUCT = --workspace --exclude sim
 # One build serves every target and deploy/test: a planted bug does nothing until a run chooses it.
 SIMULATION = --locked --quiet --profile sim -p sim --features planted
+IS_OPTIMIZED = $(filter-out 0,$(OPTIMIZED))
 
 .PHONY: dev build build-times package image manifests release check unit test test-rest test-all test-upgrade test-long verify fix bench bench-archive bench-disk bench-embedded bench-entry bench-faults bench-growth bench-headlines bench-migrate bench-oauth bench-order bench-restore bench-rules bench-peers sim sim-build sim-lifecycle sim-seed sim-shrink bootstrap rocksdb sim-mutants deny lint
 
@@ -28,7 +29,7 @@ build:
 # Runs the build that the tests use. OPTIMIZED=1 chooses an optimized build that is incremental too.
 dev:
 	@deploy/bootstrap build
-	@deploy/build $(if $(filter-out 0,$(OPTIMIZED)),optimized,dev)
+	@deploy/build $(if $(IS_OPTIMIZED),optimized,dev)
 	@$(TARGET)/quick/flotilla dev $(ARGS)
 
 # The CPU time and the code size of each crate, in a new clone. ARGS=--help lists the builds that it can measure.
@@ -180,8 +181,8 @@ endurance: $(if $(BINARY),,build)
 	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/endurance/run $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
-# ARGS are further arguments: docs/simulation.md.
-SIM = cargo run $(SIMULATION) --
+# ARGS are further arguments: docs/simulation.md. OPTIMIZED=1 runs seeds twice as fast, after a much longer build.
+SIM = cargo run $(SIMULATION) $(if $(IS_OPTIMIZED),--config profile.sim.opt-level=2 --config profile.sim.lto=false) --
 sim:
 	$(SIM) run --seeds $(or $(SEEDS),1..60) $(ARGS)
 
