@@ -112,6 +112,7 @@ bugs! {
     OldCopyPassesRecheck = "a recheck lifts the mark of a data directory that lacks writes which another node remembers",
     PositionOutlivesBoot = "replayed metadata erases the boot id of a sync position, so the running process looks like an old copy",
     CloneWins = "a clone or an empty node takes the id of a process that still answers",
+    CloneWinsBehindCutLink = "a node that cannot reach the original admits a clone, although other nodes hear the original",
     EmptyNodeDestroysMajority = "an empty data directory replaces a node although a partition has no live majority without it",
     ProofUnchecked = "a node takes a caller's proof of the cluster's secret without checking it (NATS 2026-16)",
     StartingNodeAdmits = "a node that starts serves clients by its old image, in which the cluster is still open",

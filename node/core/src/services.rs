@@ -11,7 +11,7 @@ use crate::cluster::ClientScope;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::delivery::digest;
 use crate::peer::clock::ClockReport;
-use crate::peer::hello::Hello;
+use crate::peer::hello::{Hello, Testimony};
 use crate::peer::listener::Services;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use crate::peer::refusal::RemoteError;
@@ -100,9 +100,9 @@ impl Services for NodeServices {
         self.router.verdicts().report(self.router.node()).unwrap_or_default().encode()
     }
 
-    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Hello>> {
+    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Testimony>> {
         let connector = self.rooms.peers.connector().clone();
-        async move { connector.inquire(&address).await.map(|testimony| testimony.hello) }.boxed()
+        async move { connector.inquire(&address).await }.boxed()
     }
 
     fn bootstrap(

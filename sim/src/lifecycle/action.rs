@@ -105,6 +105,10 @@ pub enum Action {
         node: u32,
         is_idle: bool,
     },
+    /// The same, after the link between the node and one other node has failed.
+    CloneBehindCutLink {
+        node: u32,
+    },
     /// An empty node starts with the id of the running node.
     DuplicateId {
         node: u32,

@@ -9,7 +9,7 @@ use super::action::Outage;
 use super::checker::impostors_rejected::{self, Impostor};
 use super::checker::intact_serves;
 use super::shared::SharedWorld;
-use super::tuning::{NODE_DEAD_AFTER, OBSERVATION_TIME, OLD_COPY_WRITES, STEP_TIMEOUT};
+use super::tuning::{CUT_LINK_TIME, NODE_DEAD_AFTER, OBSERVATION_TIME, OLD_COPY_WRITES, STEP_TIMEOUT};
 use super::world::{Directory, StartOptions, World};
 use super::{rules, workload};
 use crate::disk;
@@ -191,6 +191,22 @@ pub async fn start_clone(world: &SharedWorld, original: u32, host: u32, is_idle:
     run_beside_original(world, host, clone, "it is a clone").await;
     world.with(|world| world.is_workload_paused = false);
     true
+}
+
+pub async fn clone_behind_cut_link(world: &SharedWorld, original: u32, host: u32) -> bool {
+    let other = world.with(|world| world.members().map(|(member, _)| member).find(|member| *member != original));
+    let Some(other) = other else { return false };
+    let set_cut = |world: &mut World, is_cut: bool| {
+        world.network.cut(original, other, is_cut);
+        world.network.cut(other, original, is_cut);
+    };
+
+    world.with(|world| set_cut(world, true));
+    world.sleep(CUT_LINK_TIME).await;
+    let has_effect = start_clone(world, original, host, false).await;
+    world.sleep(CUT_LINK_TIME).await;
+    world.with(|world| set_cut(world, false));
+    has_effect
 }
 
 pub async fn duplicate_id(world: &SharedWorld, node: u32, host: u32) -> bool {

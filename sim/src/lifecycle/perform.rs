@@ -130,6 +130,7 @@ async fn carry_out(world: &SharedWorld, action: &Action, hosts: &[u32], duration
         Action::ChangeAddress { .. } => machines::change_address(world, hosts[0], hosts[1]).await,
         Action::WrongAddress { node, .. } => machines::wrong_address(world, node, hosts[1], hosts[0]).await,
         Action::StartClone { is_idle, .. } => machines::start_clone(world, hosts[0], hosts[1], is_idle).await,
+        Action::CloneBehindCutLink { .. } => machines::clone_behind_cut_link(world, hosts[0], hosts[1]).await,
         Action::DuplicateId { node } => machines::duplicate_id(world, node, hosts[1]).await,
         Action::OldCopy { .. } => machines::start_old_copy(world, hosts[0]).await,
         Action::WrongMark { .. } => machines::wrong_mark(world, hosts[0]).await,

@@ -34,6 +34,7 @@ pub fn schedule(bug: Bug, seed: u64) -> Option<Schedule> {
             generator.then(AT_ONCE, Action::StartClone { node: 2, is_idle: true });
             generator.then(AT_ONCE, Action::DuplicateId { node: 2 });
         }
+        Bug::CloneWinsBehindCutLink => generator.then(AT_ONCE, Action::CloneBehindCutLink { node: 2 }),
         Bug::PausedTargetGivenUp => {
             generator.then(AT_ONCE, join);
             generator.then(AT_ONCE, Action::Rebalance);

@@ -49,9 +49,10 @@ pub fn hosts_for(world: &World, action: &Action) -> Option<Vec<u32>> {
         Action::WrongAddress { node, owner } => {
             (may_join(world, node), vec![ready_host(world, owner)?, vacant_host(world, false)?])
         }
-        Action::StartClone { node, .. } | Action::DuplicateId { node } | Action::OldCopy { node } => {
-            (world.image.nodes.len() >= 3 && is_calm(world), all_hosts_for(world, node)?)
-        }
+        Action::StartClone { node, .. }
+        | Action::CloneBehindCutLink { node }
+        | Action::DuplicateId { node }
+        | Action::OldCopy { node } => (world.image.nodes.len() >= 3 && is_calm(world), all_hosts_for(world, node)?),
         Action::WrongMark { node } => {
             (world.image.nodes.len() >= 2 && is_calm(world) && are_disks_intact(world), all_hosts_for(world, node)?)
         }

@@ -349,10 +349,11 @@ fn forget_volume(generator: &mut Generator) {
 
 fn confuse_identity(generator: &mut Generator) {
     let node = generator.any_node();
-    let action = match generator.rng.random_range(0..4) {
+    let action = match generator.rng.random_range(0..5) {
         0 => Action::StartClone { node, is_idle: generator.chance(50) },
         1 => Action::DuplicateId { node },
         2 => Action::OldCopy { node },
+        3 => Action::CloneBehindCutLink { node },
         _ => Action::WrongMark { node },
     };
     generator.then(AT_ONCE, action);

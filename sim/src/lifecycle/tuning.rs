@@ -82,3 +82,6 @@ pub const TARGET_TIMEOUT: Duration = Duration::from_secs(300);
 pub const TARGET_TIMEOUT_MARGIN: Duration = Duration::from_secs(15);
 /// Live writes may use the reserve between the admission of a copy and its write.
 pub const RESERVE_TOLERANCE_BYTES: u64 = 8 << 10;
+/// How long a link is cut before a clone starts, and after the clone has exited. It exceeds the time for which a silent
+/// process keeps its node id, and the time that a node needs to judge the clone.
+pub const CUT_LINK_TIME: Duration = Duration::from_millis(5_500);

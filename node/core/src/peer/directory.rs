@@ -13,7 +13,7 @@ use storage::runs::{Runs, Start};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::identity::{self, Evidence, Identities, Occupant, SelfCheck};
+use super::identity::{self, Evidence, HeardProcesses, Identities, Occupant, SelfCheck};
 use super::opening::{Hello, Lane};
 use crate::config::{self, Secret};
 use crate::seams::formats::{Formats, OLDEST_RELEASE};
@@ -262,7 +262,7 @@ impl Directory {
         self.known.write().identities.learn(members);
     }
 
-    /// Adds and updates members, if `registry` is newer than the known metadata.
+    /// Adds, updates and removes members, if `registry` is newer than the known metadata.
     pub fn update(&self, registry: Registry) {
         self.known.write().identities.update(registry);
     }
@@ -371,13 +371,16 @@ impl Directory {
 
     /// All known members, including this node if it is registered.
     pub fn members(&self) -> Vec<Member> {
-        self.known.read().identities.registry().members
+        self.known.read().identities.members()
     }
 
-    /// The members, if the sender of `hello` belongs to this cluster.
-    pub(super) fn registry_for(&self, hello: &Hello) -> Registry {
-        let known = self.known.read();
-        if hello.cluster == known.cluster { known.identities.registry() } else { Registry::default() }
+    /// The registered members and the processes that this node hears, if the sender of `hello` belongs to this cluster.
+    pub(super) fn members_for(&self, hello: &Hello) -> (Registry, HeardProcesses) {
+        let Known { cluster, identities, .. } = &*self.known.read();
+        if hello.cluster != *cluster {
+            return Default::default();
+        }
+        (identities.registry(), identities.heard_processes(Instant::now()))
     }
 
     /// This node's own hello.

@@ -3,7 +3,8 @@
 //!
 //! Each side also sends the recent starts on its data directory and, from peer format 20, its evidence about the other
 //! side's directory ([`super::identity`]). The caller sends them after its proof, the called node after its verdict.
-//! An *inquiry* is a handshake that judges and records nothing. It ends with the called node's list of members.
+//! An *inquiry* is a handshake that judges and records nothing. It ends with the called node's list of members, and
+//! the processes that the called node hears.
 //!
 //! Two builds without a common peer format skip TLS and the starts, as every release does in that case, so that both
 //! can read the verdict, which is always a rejection.
@@ -14,7 +15,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use model::NodeId;
 use model::named::Report;
 use model::planted::{self, Bug};
@@ -25,7 +26,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::directory::{Directory, upgrade_advice};
-use super::identity::{Evidence, Occupant, PeerRejection, Registry, SelfCheck};
+use super::identity::{
+    EXIT_TIMEOUT, Evidence, HeardProcesses, Occupant, PAUSE_TIMEOUT, PeerRejection, Registry, SelfCheck,
+};
 use super::opening::Opening;
 use super::proof::{Proof, transcript};
 use crate::config::Secret;
@@ -39,7 +42,7 @@ pub use super::opening::{Hello, Lane};
 const MAGIC: &[u8; 4] = b"FLTP";
 /// Bytes of a hello or its answer, at most.
 const HELLO_BYTES_MAX: usize = 4096;
-/// The limit of the messages of peer format 20, which follow the proofs. It holds the addresses of 1,000 members.
+/// The limit of the messages of peer format 20, which follow the proofs. It holds the addresses of 700 members.
 const PROVEN_BYTES_MAX: usize = u16::MAX as usize;
 /// The time limit of the whole handshake.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(2);
@@ -95,13 +98,23 @@ pub struct Testimony {
     pub evidence: Evidence,
     /// Empty unless both nodes belong to one cluster.
     pub registry: Registry,
+    /// Empty unless both nodes belong to one cluster.
+    pub heard: HeardProcesses,
 }
 
-/// Makes an inquiry at an address, and returns the hello of the process that listens there.
-pub type Inquire<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, io::Result<Hello>> + Sync);
+impl Testimony {
+    /// Whether the node has heard another process of the sender of `hello` within `timeout`.
+    pub(crate) fn has_heard_rival(&self, hello: &Hello, timeout: Duration) -> bool {
+        let rival = self.heard.get(&hello.node).filter(|process| process.boot != hello.boot);
+        rival.is_some_and(|rival| Duration::from_millis(rival.silence_ms) < timeout)
+    }
+}
+
+/// Makes an inquiry at an address.
+pub type Inquire<'a> = &'a (dyn Fn(String) -> BoxFuture<'static, io::Result<Testimony>> + Sync);
 
 /// An [`Inquire`] that finds no process at any address.
-pub fn nobody(_address: String) -> BoxFuture<'static, io::Result<Hello>> {
+pub fn nobody(_address: String) -> BoxFuture<'static, io::Result<Testimony>> {
     Box::pin(std::future::ready(Err(io::ErrorKind::ConnectionRefused.into())))
 }
 
@@ -165,8 +178,8 @@ async fn introduce(
     obey(directory, &hello, verdict, &evidence)?;
 
     let starts = read_starts(io, directory, &hello).await?;
-    let registry = if lane == Lane::Inquiry { read(io, V20).await? } else { Registry::default() };
-    Ok(Testimony { hello, starts, evidence, registry })
+    let (registry, heard) = if lane == Lane::Inquiry { read(io, V20).await? } else { Default::default() };
+    Ok(Testimony { hello, starts, evidence, registry, heard })
 }
 
 /// Whether the called node's evidence follows this verdict.
@@ -260,7 +273,7 @@ pub async fn answer(io: &mut Stream, directory: &Directory, inquire: Inquire<'_>
         verdict.map_err(|refusal| refused(&refusal.to_string()))?;
         write_starts(io, directory, &hello).await?;
         if hello.lane == Lane::Inquiry {
-            write(io, V20, &directory.registry_for(&hello)).await?;
+            write(io, V20, &directory.members_for(&hello)).await?;
         }
         Ok(())
     })
@@ -273,12 +286,23 @@ async fn find_occupant(directory: &Directory, newcomer: &Hello, inquire: Inquire
     let address = directory.contested_address(newcomer).filter(|_| exchanges_evidence(directory, newcomer));
     let Some(address) = address else { return Occupant::Newcomer };
 
-    match inquire(address).await {
-        Ok(found) if found.boot == newcomer.boot && found.store == newcomer.store => Occupant::Newcomer,
-        Ok(found) if found.store == newcomer.store => Occupant::Incumbent,
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => Occupant::Silent,
-        Ok(_) | Err(_) => Occupant::Absent,
+    let (occupant, timeout) = match inquire(address).await.map(|testimony| testimony.hello) {
+        Ok(found) if found.boot == newcomer.boot && found.store == newcomer.store => return Occupant::Newcomer,
+        Ok(found) if found.store == newcomer.store => return Occupant::Incumbent,
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => (Occupant::Silent, PAUSE_TIMEOUT),
+        Ok(_) | Err(_) => (Occupant::Absent, EXIT_TIMEOUT),
+    };
+    // An old copy is rejected in any case, and would give up its call while this node waits for a silent member.
+    if newcomer.synced < directory.evidence_about(newcomer).synced {
+        return occupant;
     }
+
+    // Only this node's link to the previous process may have failed.
+    let mut witnesses = directory.members();
+    witnesses.retain(|member| member.node != directory.node() && member.node != newcomer.node);
+    let testimonies = join_all(witnesses.into_iter().map(|member| inquire(member.address))).await;
+    let is_heard = testimonies.iter().flatten().any(|testimony| testimony.has_heard_rival(newcomer, timeout));
+    if is_heard { Occupant::HeardElsewhere } else { occupant }
 }
 
 /// Runs the called side up to the verdict. Returns the caller's hello, with its starts or with an early rejection.

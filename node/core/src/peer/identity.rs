@@ -6,7 +6,8 @@
 //! also keeps *evidence* about the other stores: the last run that it has seen, and how far that run had synced.
 //!
 //! A hello with a new boot id is judged in this order:
-//! 1. If the previous process still answers, it wins, and the newcomer is a duplicate.
+//! 1. If the previous process still answers, it wins, and the newcomer is a duplicate. If only other nodes can reach
+//!    that process, the newcomer waits.
 //! 2. If the newcomer has synced less than the evidence shows, its directory is an old copy.
 //! 3. If its directory reached that position through other runs, the two histories have forked.
 //!
@@ -18,7 +19,7 @@ mod recheck;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,9 +38,9 @@ pub(crate) use recheck::Recheck;
 
 /// A process whose address gives no response may only be paused. It keeps its node id for this long after its last
 /// heartbeat.
-const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a process whose address rejects connections. It still runs if a firewall rejects them.
-const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long health reports a duplicate. The duplicate exits, so no later event ends the report.
 const DUPLICATE_REPORT_TIME: Duration = Duration::from_secs(3_600);
 
@@ -127,11 +128,23 @@ pub enum Occupant {
     Newcomer,
     /// Another process with the member's data directory.
     Incumbent,
+    /// This node cannot reach the address, but another node still hears another process of the member.
+    HeardElsewhere,
     /// The connection failed, or another node answered.
     Absent,
     /// The inquiry timed out.
     Silent,
 }
+
+/// A process whose heartbeats a node has received recently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeardProcess {
+    pub boot: u64,
+    /// The time since its last heartbeat, in milliseconds.
+    pub silence_ms: u64,
+}
+
+pub type HeardProcesses = BTreeMap<NodeId, HeardProcess>;
 
 /// What this node knows about the identities of the other nodes.
 pub(super) struct Identities {
@@ -146,6 +159,8 @@ pub(super) struct Identities {
 
 struct Entry {
     member: Member,
+    /// The known version of the metadata lists the member. Otherwise it comes from a list of unknown age.
+    is_registered: bool,
     /// The member reported its address itself, so a registration, which may be older, does not replace it.
     told: bool,
     /// The formats of the member's build, if it has sent a hello since this node started.
@@ -167,7 +182,7 @@ struct Store {
 
 impl Entry {
     fn new(member: Member) -> Self {
-        Self { member, told: false, formats: None, fork: None, duplicate: None }
+        Self { member, is_registered: false, told: false, formats: None, fork: None, duplicate: None }
     }
 }
 
@@ -227,13 +242,18 @@ impl Identities {
         }
     }
 
-    /// Adds and updates members, unless the known metadata is at least as new. Never removes a member.
+    /// Adds, updates and removes members, unless the known metadata is at least as new. Keeps a member that no
+    /// metadata has listed yet, because it may have joined after this version.
     pub(super) fn update(&mut self, registry: Registry) {
         if registry.version <= self.version && !planted::is(Bug::PositionOutlivesBoot) {
             return;
         }
         self.version = registry.version;
 
+        let listed: BTreeSet<NodeId> = registry.members.iter().map(|member| member.node).collect();
+        // The list from which this node started is older than any metadata that registers this node.
+        let removed: BTreeSet<NodeId> = self.retired.nodes().filter(|_| self.is_listed_in(&registry)).collect();
+        self.members.retain(|node, entry| listed.contains(node) || !(entry.is_registered || removed.contains(node)));
         for member in registry.members.into_iter().filter(|member| !self.retired.has(member.node, member.store)) {
             match self.members.get_mut(&member.node).filter(|old| old.member.store == member.store) {
                 Some(old) if old.told => {}
@@ -246,6 +266,16 @@ impl Identities {
                 }
             }
         }
+        for (node, entry) in &mut self.members {
+            entry.is_registered = listed.contains(node);
+        }
+    }
+
+    fn is_listed_in(&self, registry: &Registry) -> bool {
+        registry
+            .members
+            .iter()
+            .any(|member| member.node == self.local && self.entry(member.node, member.store).is_some())
     }
 
     /// Forgets the nodes that were removed from the cluster, and rejects their data directories.
@@ -306,6 +336,7 @@ impl Identities {
             _ if planted::is(Bug::CloneWins) => false,
             Occupant::Incumbent => return Err(PeerRejection::Duplicate(duplicate(node))),
             Occupant::Newcomer => false,
+            Occupant::HeardElsewhere => !planted::is(Bug::CloneWinsBehindCutLink),
             Occupant::Absent => store.is_heard_within(EXIT_TIMEOUT, now),
             Occupant::Silent => store.is_heard_within(PAUSE_TIMEOUT, now),
         };
@@ -395,8 +426,21 @@ impl Identities {
         self.members.get(&node).map(|entry| &entry.member)
     }
 
+    pub(super) fn members(&self) -> Vec<Member> {
+        self.members.values().map(|entry| entry.member.clone()).collect()
+    }
+
     pub(super) fn registry(&self) -> Registry {
-        Registry { version: self.version, members: self.members.values().map(|entry| entry.member.clone()).collect() }
+        let registered = self.members.values().filter(|entry| entry.is_registered);
+        Registry { version: self.version, members: registered.map(|entry| entry.member.clone()).collect() }
+    }
+
+    pub(super) fn heard_processes(&self, now: Instant) -> HeardProcesses {
+        let process = |store: &Store| {
+            let silence = Some(now.duration_since(store.heard?)).filter(|silence| *silence < PAUSE_TIMEOUT)?;
+            Some(HeardProcess { boot: store.boot()?, silence_ms: u64::try_from(silence.as_millis()).ok()? })
+        };
+        self.stores.iter().filter_map(|((node, _), store)| Some((*node, process(store)?))).collect()
     }
 
     pub(super) fn formats(&self, node: NodeId, store: StoreId) -> Option<Formats> {

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use self::lane::converse;
 use super::directory::Directory;
 use super::frame::{Frame, Kind, Service};
-use super::hello::{self, Hello, Lane};
+use super::hello::{self, Hello, Lane, Testimony};
 use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::refusal::RemoteError;
 use crate::log_limit::LogLimit;
@@ -69,8 +69,8 @@ pub trait Services: Send + Sync + 'static {
     /// The response to a probe. It must be small, and must not wait for the disk.
     fn probe(&self) -> Bytes;
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>);
-    /// The hello of the process that listens at `address` ([`hello::inquire`]).
-    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Hello>> {
+    /// Makes an inquiry at `address` ([`hello::inquire`]).
+    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Testimony>> {
         hello::nobody(address)
     }
     /// A request to found or join the cluster.

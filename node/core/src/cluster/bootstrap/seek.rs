@@ -13,7 +13,8 @@ use tokio::time::{sleep, timeout};
 use super::{Bootstrap, Error, Roster};
 use crate::base::Membership;
 use crate::peer::directory::Member;
-use crate::peer::hello::Testimony;
+use crate::peer::hello::{Hello, Testimony};
+use crate::peer::identity::PAUSE_TIMEOUT;
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joining, Seen};
 
 /// Between two rounds of probes.
@@ -231,20 +232,30 @@ impl Bootstrap {
             if has_leader || self.state.lock().roster.is_none() {
                 continue;
             }
-            let ours = self.directory().cluster();
-            for (_, seen) in self.probe(&self.others()).await.0 {
-                if seen.cluster == ours {
-                    self.directory().relocate(seen.me);
-                }
-            }
 
             let me = self.directory().node();
             let members = self.directory().members().into_iter().filter(|member| member.node != me);
-            let addresses: BTreeSet<String> = members.map(|member| member.address).chain(self.others()).collect();
-            let inquiries = addresses.iter().map(|address| self.peers.connector().inquire(address));
-            for Testimony { hello, starts, registry, .. } in join_all(inquiries).await.into_iter().flatten() {
+            let seeds = self.others();
+            let addresses: BTreeSet<String> = members.map(|member| member.address).chain(seeds.clone()).collect();
+            let inquiries = join_all(addresses.iter().map(|address| self.peers.connector().inquire(address)));
+            let (probed, testimonies) = tokio::join!(self.probe(&seeds), inquiries);
+            let testimonies: Vec<Testimony> = testimonies.into_iter().flatten().collect();
+
+            let (ours, contested) = (self.directory().cluster(), contested_nodes(&testimonies));
+            for (_, seen) in probed.0 {
+                if seen.cluster == ours && !contested.contains(&seen.me.node) {
+                    self.directory().relocate(seen.me);
+                }
+            }
+            for Testimony { hello, starts, registry, .. } in testimonies {
                 self.directory().update_from(&hello, &starts, registry);
             }
         }
     }
+}
+
+/// The nodes of which one process has answered while a third node hears another. The one that answered may be a clone.
+fn contested_nodes(testimonies: &[Testimony]) -> BTreeSet<NodeId> {
+    let is_contested = |hello: &&Hello| testimonies.iter().any(|other| other.has_heard_rival(hello, PAUSE_TIMEOUT));
+    testimonies.iter().map(|testimony| &testimony.hello).filter(is_contested).map(|hello| hello.node).collect()
 }

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::*;
 use crate::config::Secret;
 use crate::golden_tests::{Golden, check, label, variants};
+use crate::peer::identity::HeardProcess;
 use crate::seams::formats::Formats;
 
 /// A message as it is on the connection.
@@ -132,7 +133,8 @@ fn evidence_members_and_the_verdict_on_a_duplicate() {
         let duplicate = PeerRejection::Duplicate("a duplicate".to_owned());
 
         pin((&mut *golden, V20), "Evidence", &Report(Evidence { synced: 70_001, run: Some(run) }));
-        pin((&mut *golden, V20), "Registry", &Registry { version: 300, members: vec![member] });
+        let heard = HeardProcesses::from([(member.node, HeardProcess { boot: run.boot, silence_ms: 300 })]);
+        pin((&mut *golden, V20), "Members", &(Registry { version: 300, members: vec![member] }, heard));
         pin((&mut *golden, HELLO), "Verdict, a duplicate", &Verdict::Err(duplicate));
     });
 }

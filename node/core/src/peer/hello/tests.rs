@@ -1,4 +1,6 @@
 //! Handshakes between two directories, over a connection in memory.
+use std::sync::Arc;
+
 use bytes::Bytes;
 use model::StoreId;
 use storage::engine::sim::SimDisk;
@@ -116,23 +118,64 @@ async fn an_old_copy_of_a_disk_is_refused_with_the_reason() {
     assert!(resumed.condemned().await.contains("resumed from a memory snapshot"));
 }
 
-#[tokio::test]
-async fn a_clone_is_condemned_if_the_original_answers_at_its_address() {
-    let (original, witness) = (directory_of(1), directory_of(2));
-    assert!(handshake(&original, &witness).await.iter().all(Result::is_ok));
+fn clone_of_node_1() -> Directory {
     let clone = Directory::new(NodeId(1), StoreId(10), 2);
     clone.set_cluster("c".to_owned());
+    clone.learn(directory_of(1).members());
     clone.set_address("clone:1".to_owned());
+    clone
+}
 
-    let inquire = |address: String| -> BoxFuture<'static, io::Result<Hello>> {
-        assert_eq!(address, "n1:1");
-        Box::pin(std::future::ready(Ok(original.hello(Lane::Inquiry))))
+/// `caller` calls node 2, whose inquiries reach only the node `reachable`. Those at other nodes end with `failure`.
+async fn call_while_reachable(
+    caller: &Directory,
+    called: &Directory,
+    reachable: &Arc<Directory>,
+    failure: io::ErrorKind,
+) -> io::Result<Hello> {
+    let make_inquiry = |address: String| -> BoxFuture<'static, io::Result<Testimony>> {
+        if Some(&address) != called.address(reachable.node()).as_ref() {
+            return Box::pin(std::future::ready(Err(failure.into())));
+        }
+        let reachable = reachable.clone();
+        Box::pin(async move {
+            let (inquirer, (mut near, mut far)) = (directory_of(2), Stream::pair());
+            tokio::join!(inquire(&mut near, &inquirer), answer(&mut far, &reachable)).0
+        })
     };
     let (mut near, mut far) = Stream::pair();
-    let calling = call(&mut near, &clone, Lane::Control, Some(NodeId(2)));
-    let (called, answered) = tokio::join!(calling, super::answer(&mut far, &witness, &inquire));
+    let calling = call(&mut near, caller, Lane::Control, Some(called.node()));
+    tokio::join!(calling, super::answer(&mut far, called, &make_inquiry)).0
+}
 
-    assert!(called.is_err() && answered.is_err());
+#[tokio::test(start_paused = true)]
+async fn a_clone_waits_behind_a_cut_link_for_as_long_as_a_third_node_hears_the_original() {
+    for (failure, timeout) in
+        [(io::ErrorKind::TimedOut, PAUSE_TIMEOUT), (io::ErrorKind::ConnectionRefused, EXIT_TIMEOUT)]
+    {
+        let (original, witness, third) = (directory_of(1), directory_of(2), Arc::new(directory_of(3)));
+        for other in [&witness, &*third] {
+            assert!(handshake(&original, other).await.iter().all(Result::is_ok));
+        }
+        let clone = clone_of_node_1();
+
+        assert!(third.record_heartbeat(&original.hello(Lane::Control), 0));
+        tokio::time::sleep(timeout * 9 / 10).await;
+        let refusal = call_while_reachable(&clone, &witness, &third, failure).await.unwrap_err();
+        assert_eq!(refusal.to_string(), "another process of node 1 was running a moment ago");
+
+        tokio::time::sleep(timeout / 10).await;
+        call_while_reachable(&clone, &witness, &third, failure).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_clone_is_condemned_if_the_original_answers_at_its_address() {
+    let (original, witness) = (Arc::new(directory_of(1)), directory_of(2));
+    assert!(handshake(&original, &witness).await.iter().all(Result::is_ok));
+    let clone = clone_of_node_1();
+
+    assert!(call_while_reachable(&clone, &witness, &original, io::ErrorKind::TimedOut).await.is_err());
     assert!(clone.condemned().await.contains("while another process ran as node 1"));
     assert_eq!(witness.duplicates(), [(NodeId(1), "clone:1".to_owned())].into());
     assert_eq!(witness.address(NodeId(1)).as_deref(), Some("n1:1"));
@@ -153,6 +196,7 @@ async fn a_call_for_another_node_changes_nothing_on_the_called_node() {
 #[tokio::test]
 async fn an_inquiry_records_nothing_and_shows_the_members_only_to_their_cluster() {
     let called = directory_of(2).rechecking();
+    called.update(Registry { version: 1, members: called.members() });
     for (cluster, members) in [(Some("c"), 3), (Some("other"), 0), (None, 0)] {
         let caller = directory(1, 10, cluster);
         let (mut near, mut far) = Stream::pair();

@@ -120,6 +120,37 @@ fn a_duplicate_is_reported_for_a_limited_time() {
     assert!(witness.duplicates(now + DUPLICATE_REPORT_TIME).is_empty());
 }
 
+#[test]
+fn a_member_is_forgotten_even_if_the_witness_has_missed_its_last_disk() {
+    let disk = Disk::started(7, 1);
+    let mut witness = witness_of(&disk, Instant::now());
+    let joiner = Member { node: NodeId(3), store: StoreId(3), address: "n3:1".to_owned() };
+    witness.learn([joiner.clone()]);
+
+    let mut after_removal = disk.registry(3);
+    after_removal.members.retain(|member| member.node != NODE);
+    witness.update(after_removal.clone());
+    assert_eq!(witness.registry(), after_removal, "a recheck waits for these members");
+    assert_eq!((witness.member(NODE), witness.member(joiner.node)), (None, Some(&joiner)));
+}
+
+#[test]
+fn a_restarted_witness_forgets_a_removed_member_of_the_list_that_it_started_from() {
+    let mut witness = Identities::new(WITNESS);
+    let mut registry = Disk::started(7, 1).registry(1);
+    witness.learn(registry.members.clone());
+    let last_disk = serde_json::json!({ "node": NODE, "store": StoreId(8), "incarnation": 2 });
+    witness
+        .retire(Arc::new(serde_json::from_value(serde_json::json!({ "known": [last_disk], "forgotten": 0 })).unwrap()));
+
+    witness.update(Registry { version: 1, members: Vec::new() });
+    assert!(witness.member(NODE).is_some(), "the member may have joined again before the witness did");
+
+    registry.members.retain(|member| member.node == WITNESS);
+    witness.update(Registry { version: 2, ..registry });
+    assert_eq!(witness.member(NODE), None);
+}
+
 enum Message {
     Hello(Disk),
     Heartbeat(Disk),
