@@ -226,6 +226,27 @@ groups:
         annotations:
           summary: "A replica has unreadable or inconsistent data, and has not been repaired automatically. Run `flotilla cluster health` to see the node, the replica, the error and what to do."
           runbook: docs/runbook.md#a-replica-is-quarantined
+      - alert: RecoveryUnfinished
+        expr: flotilla:findings{kind="recovery_unfinished"} > 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "A recovery from a lost majority has not finished, so the metadata may be frozen. If `flotilla cluster recover` is not running, repeat the command."
+          runbook: docs/runbook.md#two-nodes-are-gone-for-good
+      - alert: DuplicateNode
+        expr: flotilla:findings{kind="duplicate_node"} > 0
+        for: 0m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A second process has used the id of a running node, and was rejected. Find its address with `flotilla cluster health`, and keep both data directories."
+          runbook: docs/runbook.md#a-second-process-uses-a-nodes-id
+      - alert: CopyWaiting
+        expr: flotilla:findings{kind="copy_waiting"} > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Replicas cannot be copied to {{ $value }} nodes because their disks are too full. Find the nodes with `flotilla cluster health`. Free disk space, or cancel the moves."
+          runbook: docs/runbook.md#a-copy-waits-for-disk-space
       - alert: ReplicasDiffer
         expr: max by (cluster_id, group, nodes) (flotilla_replicas_differ_at_index * on (job, instance) group_left (cluster_id) flotilla:node)
         for: 0m

@@ -415,6 +415,45 @@ tests:
         eval_time: 7m
         exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
 
+  - name: a recovery is interrupted
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="recovery_unfinished"}', values: 0 0 1x9 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="recovery_unfinished"}', values: 0x11 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="RecoveryUnfinished", alertstate="firing"}', eval_time: 6m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="RecoveryUnfinished", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a clone is rejected
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="duplicate_node"}', values: 0 0 1x3 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="duplicate_node"}', values: 0x5 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="DuplicateNode", alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="DuplicateNode", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
+  - name: a copy waits for disk space
+    interval: 1m
+    input_series:
+      - *a1
+      - *b1
+      - { series: 'flotilla_findings{job="pods", instance="a1", kind="copy_waiting"}', values: 0 0 1x19 }
+      - { series: 'flotilla_findings{job="pods", instance="b1", kind="copy_waiting"}', values: 0x21 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CopyWaiting", alertstate="firing"}', eval_time: 16m, exp_samples: [] }
+      - expr: count by (cluster_id) (ALERTS{alertname="CopyWaiting", alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{ labels: '{cluster_id="a"}', value: 1 }]
+
   - name: two replicas differ
     interval: 1m
     input_series:

@@ -79,6 +79,8 @@ pub struct LogPlan {
     pub source: Option<ReplicaId>,
     /// The nodes that hold the partition once it is repaired.
     pub nodes: Vec<NodeId>,
+    /// The nodes whose damaged replicas are deleted although they may hold the last copy of some entries.
+    pub discarded: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +89,7 @@ pub enum LogOutcome {
     Intact,
     /// The log continues from the most up-to-date survivor, and may lack its last writes.
     Forced,
-    /// No survivor has the log, so it restarts empty.
+    /// No survivor can read the log, so it restarts empty.
     Empty,
     /// The log belongs to an exclusive queue of a lost node.
     Deleted,
@@ -102,6 +104,8 @@ pub struct Installation {
     pub learners: BTreeSet<ReplicaId>,
     /// See [`RecoveryRecord::forced`].
     pub forced: BTreeMap<GroupId, u64>,
+    /// See [`RecoveryRecord::emptied`].
+    pub emptied: BTreeSet<GroupId>,
     /// See [`RecoveryRecord::unknown`].
     pub unknown: BTreeSet<GroupId>,
 }
@@ -136,6 +140,7 @@ impl Plan {
             lost: &lost,
             loads: Loads::of(&draft, &terms),
             forced: survey.forced_earlier(),
+            emptied_earlier: survey.emptied_earlier(),
             has_changes: false,
         };
         for partition in metadata.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -144,7 +149,8 @@ impl Plan {
         logs.sort_by_key(|log| log.group);
 
         let Placer { forced, has_changes, .. } = placer;
-        let installation = plan_controller(&draft, &survivors, survey, forced);
+        let emptied = logs.iter().filter(|log| log.outcome == LogOutcome::Empty).map(|log| log.group).collect();
+        let installation = Installation { emptied, ..plan_controller(&draft, &survivors, survey, forced) };
         let is_unfinished = survey.0.values().any(|node| node.record.token.is_some());
         let is_needed = !lost.is_empty() || has_changes || is_unfinished || !installation.forced.is_empty();
 
@@ -222,7 +228,8 @@ fn release_nodes(image: &mut Image, terms: &Terms) {
 
 fn deleted_logs(before: &Image, after: &Image) -> Vec<LogPlan> {
     let deleted = before.topics.values().filter(|topic| after.topic_by_id(topic.id).is_none());
-    let plan = |group| LogPlan { group, outcome: LogOutcome::Deleted, source: None, nodes: Vec::new() };
+    let plan =
+        |group| LogPlan { group, outcome: LogOutcome::Deleted, source: None, nodes: Vec::new(), discarded: Vec::new() };
     deleted.flat_map(|topic| &topic.partitions).map(|partition| plan(partition.group)).collect()
 }
 
@@ -252,7 +259,8 @@ fn plan_controller(
         seats = members.len().saturating_sub(1);
     }
     let learners = members.split_off(seats).into_iter().collect();
-    Installation { last, voters: members.into_iter().collect(), learners, forced, unknown: survey.unknown(image) }
+    let voters = members.into_iter().collect();
+    Installation { last, voters, learners, forced, emptied: BTreeSet::new(), unknown: survey.unknown(image) }
 }
 
 /// Removes the dead nodes, which hold no replica any more.

@@ -15,7 +15,9 @@ impl From<RecoveryError> for Problem {
             RecoveryError::Access(refusal) => refusal.status(),
             RecoveryError::NoLostNodes | RecoveryError::OwnNode(_) => StatusCode::UNPROCESSABLE_ENTITY,
             RecoveryError::Plan(PlanError::UnknownNode(_)) => StatusCode::NOT_FOUND,
-            RecoveryError::Plan(PlanError::StillHeard { .. }) | RecoveryError::NoSurvivor(_) => StatusCode::CONFLICT,
+            RecoveryError::Plan(PlanError::StillHeard { .. }) | RecoveryError::UnconfirmedLoss(_) => {
+                StatusCode::CONFLICT
+            }
             RecoveryError::Plan(PlanError::NotRegistered(_))
             | RecoveryError::NotSurveyed { .. }
             | RecoveryError::NotFrozen(_)

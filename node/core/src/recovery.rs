@@ -59,7 +59,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub enum RecoveryError {
     #[error(transparent)]
     Access(#[from] AccessError),
-    #[error("no node is named as lost, and there is no interrupted recovery to finish: name the nodes with --lost")]
+    #[error(
+        "no node is named as lost, no partition lacks a majority, and there is no interrupted recovery to finish: \
+         name the nodes with --lost"
+    )]
     NoLostNodes,
     #[error("node {0} is serving this request, so it is not lost: check the list of lost nodes")]
     OwnNode(NodeId),
@@ -67,10 +70,8 @@ pub enum RecoveryError {
     Plan(#[from] PlanError),
     #[error("node {node} must take part in the recovery, because it is not named as lost: {error}")]
     NotSurveyed { node: NodeId, error: AskError },
-    #[error(
-        "no surviving node has a replica of {0}: add --allow-empty to continue without that data, or restore a backup"
-    )]
-    NoSurvivor(String),
+    #[error(transparent)]
+    UnconfirmedLoss(#[from] UnconfirmedLoss),
     #[error("node {0} has just joined the cluster, or takes part in another recovery")]
     NotFrozen(NodeId),
     #[error("a step failed on node {node}: {error}")]
@@ -82,6 +83,20 @@ pub enum RecoveryError {
     NotReconciled,
     #[error("the recovery is not complete, so repeat the command: {0}")]
     Interrupted(Box<RecoveryError>),
+}
+
+/// The plan includes a loss that the request does not allow.
+#[derive(Debug, thiserror::Error)]
+pub enum UnconfirmedLoss {
+    #[error(
+        "no surviving node has a replica of {0}: add --allow-empty to continue without that data, or restore a backup"
+    )]
+    NoSurvivor(String),
+    #[error(
+        "the recovery would delete a damaged replica that may hold the last copy of some records of {0}: copy the data \
+         directory of each node that the plan names, and then add --discard-damaged"
+    )]
+    DamagedReplica(String),
 }
 
 /// A handle on this node's part in recoveries; cheap to clone.

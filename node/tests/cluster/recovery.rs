@@ -25,7 +25,7 @@ use node::rpc::recovery::RecoveryStep;
 use node::rpc::requests::TakeRecoveryStep;
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
-use storage::RowKind;
+use storage::{Engine, Op, RowKind, Table};
 use tokio::time::{Instant, sleep, timeout};
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
@@ -294,6 +294,8 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
     eventually("the node reports the interrupted recovery", says_so).await;
     let is_reported = async || scene.v1(1).await.get("/v1/health").await.to_string().contains("recovery_unfinished");
     assert!(is_reported().await);
+    Box::pin(frozen.monitor.show_health()).await;
+    assert!(frozen.metrics().encode().contains("{kind=\"recovery_unfinished\",severity=\"warning\"} 1"));
 
     scene.recover(2, json!({ "lost": [3] })).await;
     assert!(!is_reported().await);
@@ -319,6 +321,61 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
     assert_eq!((&report["logs"][0]["queue"], &report["logs"][0]["outcome"]), (&json!("jobs"), &json!("empty")));
     v1.expect(200, "POST /v1/messages", &json!({ "routing_key": "jobs", "body": "after" })).await;
     v1.until("/v1/queues", |queues| queues[0]["standing"]["counts"]["ready"].as_u64() >= Some(1)).await;
+    scene.end().await;
+}
+
+/// Stores a quarantine on the disks of `nodes`, and restarts them.
+async fn quarantine(scene: &mut Scene, group: GroupId, nodes: &[u32]) {
+    scene.kill(nodes).await;
+    for node in nodes {
+        let key = storage::keys::meta(RowKind::Verdict, group, &[]);
+        let verdict = Op::Put { table: Table::Meta, key, parts: vec!["its log differs".into()] };
+        scene.world.disks[node].open().write(&[verdict], true).unwrap();
+    }
+    for node in nodes {
+        scene.start(*node).await;
+    }
+    let are_reported =
+        |health: &Value| health["findings"].to_string().matches("replica_damaged").count() == nodes.len();
+    scene.v1(nodes[0]).await.until("/v1/health", are_reported).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_that_is_lost_to_damage_is_recovered_without_removing_a_node() {
+    let mut scene = Scene::new(3).await;
+    let partition = scene.topic_on("orders", &[1, 2, 3]).await;
+    let group = scene.nodes[&1].rooms().image().topic("orders").unwrap().partitions[0].group;
+    quarantine(&mut scene, group, &[2, 3]).await;
+
+    let report = scene.recover(1, json!({ "lost": [], "discard_damaged": true })).await;
+    let log = &report["logs"][0];
+    assert_eq!((&report["lost"], &log["outcome"], &log["source"]), (&json!([]), &json!("forced"), &json!(1)));
+    assert_eq!(log["replicas"], json!([1, 2, 3]));
+    scene.continues(partition).await;
+    scene.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_last_copy_is_deleted_only_if_the_operator_says_so() {
+    let mut scene = Scene::new(3).await;
+    let partition = scene.topic_on("orders", &[3, 1]).await;
+    let group = scene.nodes[&1].rooms().image().topic("orders").unwrap().partitions[0].group;
+    scene.kill(&[3]).await;
+    quarantine(&mut scene, group, &[1]).await;
+    let disk = scene.world.disks[&1].clone();
+    let last = disk.durable_last(group).unwrap();
+    assert!(disk.add_bad_sector_in_rows(group, RowKind::Vote));
+
+    let v1 = scene.v1(2).await;
+    let plan = v1.expect(200, RECOVER, &json!({ "lost": [3], "dry_run": true })).await;
+    assert_eq!((&plan["logs"][0]["outcome"], &plan["logs"][0]["discarded"]), (&json!("empty"), &json!([1])));
+    let request = json!({ "lost": [3], "allow_empty": true });
+    v1.refuses(409, RECOVER, &request, "may hold the last copy of some records of orders-0").await;
+    assert_eq!(disk.durable_last(group), Some(last));
+
+    scene.recover(2, json!({ "lost": [3], "allow_empty": true, "discard_damaged": true })).await;
+    let offset = append(&scene.rooms(), partition, "after").await.base_offset;
+    scene.replicated(partition, offset + 1).await;
     scene.end().await;
 }
 

@@ -140,6 +140,7 @@ fn the_record_of_a_recovery() {
         token: Some(u64::MAX),
         is_frozen: true,
         forced: [(GROUP, 300)].into(),
+        emptied: [GROUP].into(),
         unknown: [GROUP].into(),
     };
     let row = recovery_record::row(&record);

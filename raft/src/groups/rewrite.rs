@@ -70,10 +70,10 @@ impl RaftGroups {
         let RecoveryRecord { token, is_frozen: true, .. } = self.recovery_record()? else {
             return Err(io::Error::other("the controller replica is not frozen"));
         };
-        let Installation { last, voters, learners, forced, unknown } = installation;
+        let Installation { last, voters, learners, forced, emptied, unknown } = installation;
         self.open_log(group, last.term)?;
 
-        let record = RecoveryRecord { token, is_frozen: false, forced, unknown };
+        let record = RecoveryRecord { token, is_frozen: false, forced, emptied, unknown };
         let membership = Membership::new_with_defaults(vec![voters], learners);
         let mut rows = snapshot_rows(group, replica, log_id(last.term, last.index), membership, metadata);
         rows.push(recovery_record::row(&record));

@@ -166,7 +166,7 @@ async fn attempt_recovery(
         world.gateways().into_iter().max_by_key(|host| world.rooms(*host).map(|rooms| rooms.image().version))
     });
     let request = |dry_run: bool, timeout: Duration| {
-        let body = json!({ "lost": lost, "dry_run": dry_run, "allow_empty": true });
+        let body = json!({ "lost": lost, "dry_run": dry_run, "allow_empty": true, "discard_damaged": true });
         Request { host, timeout, ..Request::new("POST", RECOVER_PATH, body) }
     };
 

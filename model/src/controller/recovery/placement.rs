@@ -16,6 +16,8 @@ pub(super) struct Placer<'a> {
     pub(super) loads: Loads,
     /// See [`super::RecoveryRecord::forced`].
     pub(super) forced: BTreeMap<GroupId, u64>,
+    /// See [`super::RecoveryRecord::emptied`].
+    pub(super) emptied_earlier: BTreeSet<GroupId>,
     /// Whether any partition was placed again.
     pub(super) has_changes: bool,
 }
@@ -49,11 +51,13 @@ impl Placer<'_> {
 
         let outcome = match source {
             None => LogOutcome::Empty,
+            Some(_) if self.emptied_earlier.contains(&group) => LogOutcome::Empty,
             Some(_) if self.forced.contains_key(&group) => LogOutcome::Forced,
             Some(_) => LogOutcome::Intact,
         };
+        let discarded = if electable.is_none() { replicas.damaged_ahead_of(source) } else { Vec::new() };
         let source = source.map(|source| source.id).or(partition.replicas.first().copied());
-        Some(LogPlan { group, outcome, source, nodes: partition.wanted().map(ReplicaId::node).collect() })
+        Some(LogPlan { group, outcome, source, nodes: partition.wanted().map(ReplicaId::node).collect(), discarded })
     }
 
     /// The placement without the lost nodes, with new replicas of `revision` up to the replication factor.

@@ -41,6 +41,8 @@ pub struct RecoveryRecord {
     /// The groups that may have lost writes, until the run finishes. Each has the lowest term that its new leaders can
     /// have. A repeated run finds these groups with a majority, but must still report and reconcile them.
     pub forced: BTreeMap<GroupId, u64>,
+    /// The forced groups that restart with an empty log. A repeated run finds their new logs.
+    pub emptied: BTreeSet<GroupId>,
     /// The groups that a survivor holds and the recovered metadata does not know. Their data is never deleted.
     pub unknown: BTreeSet<GroupId>,
 }
@@ -102,6 +104,11 @@ impl Survey {
         forced
     }
 
+    /// The groups that unfinished runs have restarted with an empty log.
+    pub(super) fn emptied_earlier(&self) -> BTreeSet<GroupId> {
+        self.0.values().flat_map(|node| &node.record.emptied).copied().collect()
+    }
+
     /// The groups on the surviving disks that are newer than `image`, or that an earlier recovery has kept.
     pub(super) fn unknown(&self, image: &Image) -> BTreeSet<GroupId> {
         let mut unknown = BTreeSet::new();
@@ -146,6 +153,14 @@ impl<'a> Replicas<'a> {
             return self.with_log().min_by_key(|replica| replica.last);
         }
         self.most_up_to_date()
+    }
+
+    /// The nodes whose damaged replicas may hold entries that `source` lacks.
+    pub(super) fn damaged_ahead_of(&self, source: Option<&StoredReplica>) -> Vec<NodeId> {
+        let continued = source.and_then(|source| source.last);
+        let damaged = self.0.iter().filter(|replica| replica.is_quarantined);
+        let ahead = damaged.filter(|replica| replica.last.is_none() || replica.last > continued);
+        ahead.map(|replica| replica.id.node()).collect()
     }
 
     /// A term far above that of every survivor.

@@ -229,18 +229,38 @@ fn a_group_that_the_metadata_does_not_know_stays_unknown_in_later_recoveries() {
 
 #[test]
 fn a_repeated_run_reports_what_the_interrupted_run_has_forced() {
-    let before = survey(&[1, 2, 3], vec![stored(1, 3, 7, &[1, 4, 5])]);
-    let first = plan(&image(&[1, 4, 5]), &before);
-    let mut after = survey_after(&first, &before);
-    let record = &mut of_node(&mut after, 3).record;
-    record.token = Some(7);
-    record.forced.clone_from(&first.installation.forced);
+    for (on_disks, outcome) in [(vec![stored(1, 3, 7, &[1, 4, 5])], LogOutcome::Forced), (vec![], LogOutcome::Empty)] {
+        let before = survey(&[1, 2, 3], on_disks);
+        let first = plan(&image(&[1, 4, 5]), &before);
+        let mut after = survey_after(&first, &before);
+        let Installation { forced, emptied, unknown, .. } = first.installation.clone();
+        of_node(&mut after, 3).record = RecoveryRecord { token: Some(7), is_frozen: false, forced, emptied, unknown };
 
-    let second = plan(&Image::restore(first.metadata), &after);
-    assert!(second.is_needed && second.lost.is_empty());
-    assert_eq!(second.logs[0].outcome, LogOutcome::Forced);
-    assert_eq!(second.installation.forced, first.installation.forced);
-    assert!(second.forced_replicas(&after).is_empty());
+        let second = plan(&Image::restore(first.metadata), &after);
+        assert!(second.is_needed && second.lost.is_empty());
+        assert_eq!((first.logs[0].outcome, second.logs[0].outcome), (outcome, outcome));
+        assert_eq!(second.installation.forced, first.installation.forced);
+        assert_eq!(second.installation.emptied, first.installation.emptied);
+        assert!(second.forced_replicas(&after).is_empty());
+    }
+}
+
+#[test]
+fn a_plan_names_the_damaged_replicas_that_may_hold_the_last_copy_of_an_entry() {
+    let voters = [1, 2, 4];
+    let unreadable = StoredReplica { id: replica(1), is_quarantined: true, ..StoredReplica::default() };
+    let quarantined = |index| StoredReplica { is_quarantined: true, ..stored(1, 3, index, &voters) };
+    let intact = stored(2, 3, 5, &voters);
+    let log = |on_disks| {
+        let log = plan(&image(&voters), &survey(&[1, 2, 3], on_disks)).logs.remove(0);
+        (log.outcome, log.discarded)
+    };
+
+    assert_eq!(log(vec![unreadable.clone()]), (LogOutcome::Empty, vec![NodeId(1)]));
+    assert_eq!(log(vec![unreadable, intact.clone()]), (LogOutcome::Forced, vec![NodeId(1)]));
+    assert_eq!(log(vec![quarantined(6), intact.clone()]), (LogOutcome::Forced, vec![NodeId(1)]));
+    assert_eq!(log(vec![quarantined(5), intact]), (LogOutcome::Forced, vec![]));
+    assert_eq!(log(vec![quarantined(6)]), (LogOutcome::Forced, vec![]));
 }
 
 #[test]

@@ -18,6 +18,13 @@ Nothing was changed. To carry out this plan, repeat the command with --yes.
 accept writes that the recovered cluster never gets.
 ";
 
+const DAMAGED_LAST_COPY: &str = "\
+The recovery deletes damaged replicas that may hold the last copy of some records, so this plan needs
+--discard-damaged. Copy the data directories of their nodes first.
+";
+
+const NO_SURVIVOR: &str = "Some partitions have no readable replica, so this plan needs --allow-empty.\n";
+
 #[derive(Debug, Args)]
 pub struct Options {
     /// Ids of the nodes that are lost for good, separated by commas
@@ -26,14 +33,18 @@ pub struct Options {
     /// Confirm that the lost machines are off, and carry out the plan
     #[arg(long)]
     yes: bool,
-    /// Restart a partition with an empty log if no surviving node has a replica of it
+    /// Restart a partition with an empty log if no surviving node has a readable replica of it
     #[arg(long)]
     allow_empty: bool,
+    /// Delete damaged replicas even if they may hold the last copy of some records
+    #[arg(long)]
+    discard_damaged: bool,
 }
 
 pub async fn run(address: &str, options: &Options, format: Format) -> anyhow::Result<ExitCode> {
     let lost = options.lost.iter().copied().map(NodeId).collect();
-    let request = json!(RecoveryRequest { lost, dry_run: !options.yes, allow_empty: options.allow_empty });
+    let Options { yes, allow_empty, discard_damaged, .. } = *options;
+    let request = json!(RecoveryRequest { lost, dry_run: !yes, allow_empty, discard_damaged });
     let report: RecoveryReport = http::bulk(address, "/v1/cluster/recover", Some(&request)).await?.json()?;
     print(format, &report, |report| show(report, options))?;
     Ok(ExitCode::SUCCESS)
@@ -51,9 +62,8 @@ fn show(report: &RecoveryReport, options: &Options) -> String {
     }
     paragraphs.push(details(report));
 
-    let has_empty_logs = report.logs.iter().any(|log| log.outcome == RecoveryOutcome::Empty);
-    if report.state == RecoveryState::Planned && has_empty_logs && !options.allow_empty {
-        paragraphs.push("Some partitions have no surviving replica, so this plan needs --allow-empty.\n".to_owned());
+    if report.state == RecoveryState::Planned {
+        paragraphs.extend(missing_options(report, options));
     }
     let conclusion = match report.state {
         RecoveryState::Planned => CONFIRMATION,
@@ -66,10 +76,21 @@ fn show(report: &RecoveryReport, options: &Options) -> String {
     paragraphs.join("\n")
 }
 
+fn missing_options(report: &RecoveryReport, options: &Options) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !options.allow_empty && report.logs.iter().any(|log| log.outcome == RecoveryOutcome::Empty) {
+        notes.push(NO_SURVIVOR.to_owned());
+    }
+    if !options.discard_damaged && report.logs.iter().any(|log| !log.discarded.is_empty()) {
+        notes.push(DAMAGED_LAST_COPY.to_owned());
+    }
+    notes
+}
+
 fn summary(report: &RecoveryReport) -> String {
     let missing = if report.metadata.may_have_lost_writes { "the last changes may be" } else { "nothing is" };
     pairs(&[
-        ("lost nodes", if report.lost.is_empty() { "already removed".to_owned() } else { list(&report.lost) }),
+        ("lost nodes", if report.lost.is_empty() { "none to remove".to_owned() } else { list(&report.lost) }),
         ("survivors", list(&report.survivors)),
         ("metadata", format!("continues from {}; {missing} missing", source(report.metadata.source))),
     ])
@@ -84,10 +105,15 @@ fn log_row(log: &RecoveredLog) -> [String; 6] {
     let missing = match log.outcome {
         RecoveryOutcome::Intact => "nothing",
         RecoveryOutcome::Forced => "the last writes",
-        RecoveryOutcome::Empty => "everything: no replica survives",
+        RecoveryOutcome::Empty => "everything: no readable replica survives",
         RecoveryOutcome::Deleted => "everything: the exclusive queue is deleted",
     };
-    [name, log.kind.clone(), log.partition.to_string(), source(log.source), list(&log.replicas), missing.to_owned()]
+    let missing = if log.discarded.is_empty() {
+        missing.to_owned()
+    } else {
+        format!("{missing}; the damaged replica on node {} is deleted", list(&log.discarded))
+    };
+    [name, log.kind.clone(), log.partition.to_string(), source(log.source), list(&log.replicas), missing]
 }
 
 fn source(node: Option<NodeId>) -> String {

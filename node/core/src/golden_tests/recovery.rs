@@ -26,6 +26,7 @@ pub(super) fn installation() -> Installation {
         voters: [replica(1)].into(),
         learners: [replica(2)].into(),
         forced: [(GROUP, 100_003)].into(),
+        emptied: [GROUP].into(),
         unknown: [GroupId(1025)].into(),
     }
 }
@@ -55,8 +56,8 @@ fn questions() {
 fn answers() {
     let voters = vec![[replica(1), replica(2)].into(), [replica(2)].into()];
     let stored = StoredReplica { id: replica(2), term: 4, last: Some(LAST), voters, is_quarantined: true };
-    let Installation { forced, unknown, .. } = installation();
-    let record = RecoveryRecord { token: Some(u64::MAX), is_frozen: true, forced, unknown };
+    let Installation { forced, emptied, unknown, .. } = installation();
+    let record = RecoveryRecord { token: Some(u64::MAX), is_frozen: true, forced, emptied, unknown };
     let survey = NodeSurvey { heard: [NodeId(1)].into(), replicas: [(GROUP, stored)].into(), record };
 
     let topic = "orders".to_owned();

@@ -152,7 +152,7 @@ pub struct FindingKind {
 }
 
 /// The kinds that have a metric, which is 0 without such a finding.
-pub(super) const MEASURED: [FindingKind; 36] = [
+pub(super) const MEASURED: [FindingKind; 39] = [
     problem("fork"),
     problem("replicas_differ"),
     problem("replica_damaged"),
@@ -189,6 +189,9 @@ pub(super) const MEASURED: [FindingKind; 36] = [
     warning("migration_unattended"),
     warning("migration_writes_refused"),
     warning("issuer_unreachable"),
+    warning("recovery_unfinished"),
+    warning("duplicate_node"),
+    warning("copy_waiting"),
 ];
 
 const LENIENT_RULES: &str =
@@ -458,7 +461,7 @@ const ARCHIVE_DAMAGED_ADVICE: &str = "If the newest recovery point is affected, 
 fn leaderless_advice(pinning_groups: &[String]) -> String {
     let advice = "These partitions are unavailable, and their consumer lag and queue length are unknown. Start the \
                   nodes that `flotilla topic describe` lists as their replicas. If those nodes are lost for good, \
-                  run `flotilla cluster recover`.";
+                  or their replicas are quarantined, run `flotilla cluster recover`.";
     let groups = match pinning_groups {
         [] => return advice.to_owned(),
         [group] => format!("share group {group} has"),

@@ -75,8 +75,7 @@ impl Monitor {
             Box::pin(self.archiver.status()),
             Box::pin(self.ask_all(Duplicates {}))
         );
-        let duplicates: BTreeMap<NodeId, String> = duplicates.into_iter().flatten().collect();
-        let duplicates = duplicates.into_iter().map(|(node, address)| Finding::DuplicateNode { node: node.0, address });
+        let duplicates = duplicate_findings(duplicates.into_iter().flatten().collect());
         let issuers = issuer_findings(&reports);
         let faults = reports.into_iter().filter_map(|(node, report)| {
             report.certificate_fault.map(|reason| Finding::CertificateInvalid { node: node.0, reason })
@@ -147,6 +146,8 @@ impl Monitor {
         reported.extend(long.into_iter().map(|held| Finding::LongTransaction { held }));
         reported.extend(archive_findings(&archive));
         reported.extend(damage_findings(&self.image(), self.node_id(), damaged_replicas(self)));
+        reported.extend(self.unfinished_recovery().await);
+        reported.extend(duplicate_findings(self.peers.directory().duplicates()));
         reported.extend(self.show_limits());
         reported.extend(show_migrations(self));
         reported.extend(unreachable_issuers(self.node_id(), &self.cluster.access().tokens().reports()));
@@ -295,6 +296,10 @@ impl Monitor {
         let voters: Vec<NodeId> = voter_sets.first().into_iter().flatten().map(|voter| voter.node()).collect();
         findings.extend(rack_findings(&image, &voters));
     }
+}
+
+fn duplicate_findings(addresses: BTreeMap<NodeId, String>) -> impl Iterator<Item = Finding> {
+    addresses.into_iter().map(|(node, address)| Finding::DuplicateNode { node: node.0, address })
 }
 
 fn waiting_copies(disks: BTreeMap<NodeId, DiskSpace>) -> Vec<Finding> {

@@ -10,8 +10,8 @@ use model::controller::recovery::{ForcedReplica, Plan, Survey};
 use model::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::report::{RecoveryOutcome, RecoveryReport, RecoveryRequest, RecoveryState};
-use super::{Offer, PlanError, RECOVER_ACCESS, RETRY_INTERVAL, Recovery, RecoveryError};
+use super::report::{RecoveredLog, RecoveryOutcome, RecoveryReport, RecoveryRequest, RecoveryState};
+use super::{Offer, PlanError, RECOVER_ACCESS, RETRY_INTERVAL, Recovery, RecoveryError, UnconfirmedLoss};
 use crate::access::{AccessError, Caller, Principal};
 use crate::base::AskError;
 use crate::rpc::recovery::{REPLICAS_PER_QUESTION, RecoveryStep, StepReport};
@@ -44,7 +44,8 @@ pub(super) async fn recover(
     let run = Run { recovery, request, token: rand::random() };
     let Planned { image, survey, plan } = run.plan().await?;
     check_caller(caller, &image)?;
-    if request.lost.is_empty() && survey.0.values().all(|node| node.record.token.is_none()) {
+    let is_unfinished = survey.0.values().any(|node| node.record.token.is_some());
+    if request.lost.is_empty() && plan.installation.forced.is_empty() && !is_unfinished {
         return Err(RecoveryError::NoLostNodes);
     }
 
@@ -52,7 +53,7 @@ pub(super) async fn recover(
     if request.dry_run || !plan.is_needed {
         return Ok(report);
     }
-    run.check_empty_logs(&report)?;
+    run.check_losses(&report)?;
 
     let lost = Vec::from_iter(request.lost.iter().map(|node| node.0));
     recovery.0.access.note_change(caller, format!("recover the cluster from the loss of the nodes {lost:?}"));
@@ -123,14 +124,15 @@ impl Run<'_> {
         raft::decode_metadata(&bytes).map_err(|_| AskError::Unexpected(node))
     }
 
-    fn check_empty_logs(&self, report: &RecoveryReport) -> Result<(), RecoveryError> {
-        let mut empty = report.logs.iter().filter(|log| log.outcome == RecoveryOutcome::Empty);
-        let Some(first) = empty.next().filter(|_| !self.request.allow_empty) else { return Ok(()) };
-        let name = format!("{}-{}", first.topic, first.partition);
-        Err(RecoveryError::NoSurvivor(match empty.count() {
-            0 => name,
-            others => format!("{name} and {others} more, which the plan lists"),
-        }))
+    fn check_losses(&self, report: &RecoveryReport) -> Result<(), UnconfirmedLoss> {
+        let RecoveryRequest { allow_empty, discard_damaged, .. } = *self.request;
+        if !discard_damaged && let Some(names) = name_logs(report, |log| !log.discarded.is_empty()) {
+            return Err(UnconfirmedLoss::DamagedReplica(names));
+        }
+        if !allow_empty && let Some(names) = name_logs(report, |log| log.outcome == RecoveryOutcome::Empty) {
+            return Err(UnconfirmedLoss::NoSurvivor(names));
+        }
+        Ok(())
     }
 
     async fn carry_out(&self, survivors: &BTreeSet<NodeId>) -> Result<RecoveryReport, RecoveryError> {
@@ -139,7 +141,7 @@ impl Run<'_> {
         // The metadata may have changed until the freeze.
         let Planned { image, survey, plan } = self.plan().await?;
         let mut report = RecoveryReport::new(&image, &survey, &plan);
-        self.check_empty_logs(&report)?;
+        self.check_losses(&report)?;
         if let Some((node, _)) = survey.0.iter().find(|(_, node)| node.record.token != Some(self.token)) {
             return Err(RecoveryError::NotFrozen(*node));
         }
@@ -250,6 +252,16 @@ impl Run<'_> {
         let responses = join_all(asking).await;
         nodes.iter().copied().zip(responses).collect()
     }
+}
+
+/// Names the first log that matches, and counts the others. `None` if no log matches.
+fn name_logs(report: &RecoveryReport, matches: fn(&RecoveredLog) -> bool) -> Option<String> {
+    let mut logs = report.logs.iter().filter(|log| matches(log));
+    let name = logs.next().map(|first| format!("{}-{}", first.topic, first.partition))?;
+    Some(match logs.count() {
+        0 => name,
+        others => format!("{name} and {others} more, which the plan lists"),
+    })
 }
 
 fn shards_of(image: &Image) -> BTreeSet<GroupId> {

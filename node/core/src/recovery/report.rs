@@ -14,16 +14,19 @@ use crate::rpc::recovery::{ClampedOffset, ResolvedTransaction, StepReport};
 #[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryRequest {
-    /// The ids of the nodes that are lost for good and turned off. It may be empty only to finish an interrupted
-    /// recovery.
+    /// The ids of the nodes that are lost for good and turned off. It may be empty to finish an interrupted recovery,
+    /// or if damaged replicas have cost a partition its majority.
     #[schema(value_type = Vec<u32>)]
     pub lost: BTreeSet<NodeId>,
     /// Return the plan and change nothing.
     #[serde(default)]
     pub dry_run: bool,
-    /// Restart a partition with an empty log if no surviving node has a replica of it.
+    /// Restart a partition with an empty log if no surviving node has a readable replica of it.
     #[serde(default)]
     pub allow_empty: bool,
+    /// Delete damaged replicas even if they may hold the last copy of some records.
+    #[serde(default)]
+    pub discard_damaged: bool,
 }
 
 /// The plan or the result of a recovery.
@@ -96,10 +99,13 @@ pub struct RecoveredLog {
     /// The nodes that hold the partition once its new replicas have caught up.
     #[schema(value_type = Vec<u32>)]
     pub replicas: Vec<NodeId>,
+    /// The nodes whose damaged replicas are deleted although they may hold the last copy of some records.
+    #[schema(value_type = Vec<u32>)]
+    pub discarded: Vec<NodeId>,
 }
 
 /// `intact` if a majority survives, `forced` if the log continues from a minority and may lack its last writes, `empty`
-/// if no replica survives, and `deleted` for an exclusive queue of a lost node.
+/// if no readable replica survives, and `deleted` for an exclusive queue of a lost node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RecoveryOutcome {
@@ -174,6 +180,7 @@ fn describe_log(image: &Image, log: &LogPlan) -> Option<RecoveredLog> {
         may_have_lost_writes: outcome != RecoveryOutcome::Intact && !planted::is(Bug::RecoveryHidesLoss),
         source: log.source.filter(|_| outcome != RecoveryOutcome::Empty).map(ReplicaId::node),
         replicas: log.nodes.clone(),
+        discarded: log.discarded.clone(),
     })
 }
 
