@@ -3,6 +3,7 @@
 import math
 import time
 import zlib
+from contextlib import ExitStack
 from functools import partial
 
 from deployment import Deployment
@@ -16,6 +17,8 @@ from workers import Worker, failures
 TOPICS = [Kafka.log, *READERS, Redis.log, JetStream.log]
 # Multiplies the rates of the endurance test.
 RATE = 3
+# How long the nodes that are about to be lost keep acknowledging writes that the survivors do not get.
+SPLIT_S = 2
 
 Partition = tuple[str, int]
 
@@ -65,13 +68,8 @@ class CountedTraffic:
             stop(workers)
         assert not failures, failures
 
-    def await_replicas(self) -> dict[str, set[int]]:
-        """Returns the messages that are acknowledged so far, by log, once all three replicas hold them."""
-        held = {}
-        for each in self.traffic:
-            with each.ledger.lock:
-                held[each.log] = set(each.ledger.owed[LATE])
-
+    def await_replicas(self) -> None:
+        """Waits until all three replicas hold the messages that are acknowledged so far."""
         goals = {partition: max(ends) for partition, ends in self.replica_ends().items()}
 
         def are_held() -> bool:
@@ -79,7 +77,6 @@ class CountedTraffic:
             return all(len(ends[partition]) == 3 and min(ends[partition]) >= goals[partition] for partition in goals)
 
         until("all replicas hold the acknowledged messages", are_held)
-        return held
 
     def replica_ends(self) -> dict[Partition, list[int]]:
         ends: dict[Partition, list[int]] = {}
@@ -89,9 +86,19 @@ class CountedTraffic:
         return ends
 
     def lose_and_recover(self, *lost: int) -> set[Partition]:
-        """Returns the partitions that the recovery names. Only they may lack messages, and only the last ones."""
-        held = self.await_replicas()
-        self.cluster.lose(*lost)
+        """Returns the partitions that the recovery names. Only they may lack messages, and only those that were
+        acknowledged after the lost nodes were cut off."""
+        # The locks of the ledgers keep the writers waiting until the nodes are cut off.
+        with ExitStack() as locks:
+            for each in self.traffic:
+                locks.enter_context(each.ledger.lock)
+            held = {each.log: set(each.ledger.owed[LATE]) for each in self.traffic}
+            self.await_replicas()
+            self.cluster.cut_off(*lost)
+        time.sleep(SPLIT_S)
+        for node in lost:
+            self.cluster.destroy(node)
+
         sent = {each.log: each.ledger.sent for each in self.traffic}
         logs = self.cluster.recover(*lost)["logs"]
         named = {(log["topic"], log["partition"]) for log in logs if log["may_have_lost_writes"]}

@@ -2,7 +2,6 @@
 
 import re
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +13,6 @@ ROUND_TRIP_MS = 30
 HOSTS = 7
 PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "nats": 4222, "admin": 9640}
 PEER_PORT = 9740
-# How long the nodes that are about to be lost keep acknowledging writes that the survivors do not get.
-SPLIT_S = 2
 
 
 class Deployment(Testbed):
@@ -108,14 +105,11 @@ class Deployment(Testbed):
         until(f"node {node} is removed", lambda: self.attempt("node", "rm", node).returncode == 0)
         self.await_health()
 
-    def lose(self, *nodes: int) -> None:
-        """Cuts the nodes off from the others, and then destroys them. Clients reach them until the end."""
+    def cut_off(self, *nodes: int) -> None:
+        """Cuts the nodes off from the other nodes. Clients still reach them."""
         routes = [f"route replace blackhole {self.hosts[other]}" for other in self.servers if other not in nodes]
         for node in nodes:
             run("ip", "-n", self.hosts[node], "-batch", "-", input="\n".join(routes))
-        time.sleep(SPLIT_S)
-        for node in nodes:
-            self.destroy(node)
 
     def recover(self, *lost: int) -> Any:
         """Returns the report of the recovery."""
