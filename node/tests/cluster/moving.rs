@@ -87,6 +87,32 @@ async fn a_partition_moves_grows_and_shrinks_with_all_it_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_replica_is_in_sync_as_soon_as_its_change_is_finished() {
+    let world = World::new(3, 3);
+    let nodes = world.found().await;
+    let brokers = brokers(&nodes);
+    let partition = topic(&brokers, "grown", 1, 1).await[0];
+    append(&brokers, partition, "before").await;
+    let group = placed(brokers[0], partition).group;
+    let old = nodes_of(brokers[0], partition)[0];
+    let leader = brokers.iter().find(|rooms| rooms.node_id() == NodeId(old)).unwrap();
+    let new = (1..=3).find(|node| *node != old && leader.controller() != Some(NodeId(*node))).unwrap();
+
+    world.disks[&new].set_fsync(Duration::from_secs(2), Duration::from_secs(2));
+    ask(leader, partition, on(&[old, new])).await.unwrap();
+    let is_behind = || leader.cluster.behind(group).contains(&NodeId(new));
+    eventually("the learner is out of sync", || {
+        leader.cluster.update_in_sync();
+        is_behind()
+    })
+    .await;
+
+    world.disks[&new].set_fsync(Duration::ZERO, Duration::ZERO);
+    finished(&[leader], partition).await;
+    assert!(!is_behind());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     let mut world = World::new(5, 3);
     let mut nodes = grown(&mut world, 2).await;

@@ -78,7 +78,12 @@ impl Cluster {
             }
             let goal = Goal { voters: partition.wanted().collect(), learners: BTreeSet::new() };
             match raft.plan(&goal, |node| self.router.is_alive(node)) {
-                Ok(Step::Done) => drop(self.report(&partition, goal.voters).await),
+                Ok(Step::Done) => {
+                    // The new voters count as out of sync until the next check, and would block the next operation.
+                    local.update_in_sync(self.config.raft.replica_lag_max);
+                    self.router.role_changed(group);
+                    drop(self.report(&partition, goal.voters).await);
+                }
                 Ok(Step::Wait(why)) => tracing::debug!(group = group.0, why, "replica reassignment is waiting"),
                 Ok(step) => self.take(&local, &partition, step).await,
                 Err(_deposed) => return,
