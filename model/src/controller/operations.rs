@@ -11,6 +11,7 @@ use crate::balance::Move;
 use crate::check;
 use crate::controller::{Code, Error, Image, Partition, Topic};
 use crate::ids::{NodeId, PartitionIndex};
+use crate::level::Level;
 use crate::limits;
 use crate::named::Named;
 
@@ -214,6 +215,9 @@ impl Image {
                 self.founders = self.founders.min(self.nodes.len() as u32);
                 Ok(0)
             }
+            Operate::Steer { id, to: OperationState::Finished, .. } if self.has_late_replica(id) => {
+                Err(Error::new(Code::InvalidRequest, "the decommissioned node has received a new replica".to_owned()))
+            }
             Operate::Steer { id, to, note } => self.change_operation(id, now_ms, |operation| {
                 operation.note = note;
                 if to.is_end() { operation.end(to) } else { operation.state = to }
@@ -223,6 +227,13 @@ impl Image {
             }
             Operate::Restore(node) => self.restore_node(node, now_ms),
         }
+    }
+
+    /// Whether the operation is a decommission whose node is still used. A topic can be created between the leader's
+    /// last look at the node and its command to finish. Releases below storage level 7 do not check this.
+    fn has_late_replica(&self, id: u64) -> bool {
+        let kind = self.operations.get(&id).map(|operation| operation.kind);
+        self.settings.has(Level::V7) && matches!(kind, Some(OperationKind::Decommission(node)) if self.is_used(node))
     }
 
     fn start_operation(&mut self, start: Start, started_ms: i64) -> Result<u64, Error> {

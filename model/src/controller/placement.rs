@@ -12,6 +12,7 @@ use crate::controller::{
     AlterReplicas, Code, CreatePartitions, CreateTopics, Duty, Error, Image, Node, Registration, TopologyCommand,
 };
 use crate::ids::NodeId;
+use crate::level::Level;
 use crate::limits;
 
 /// The inputs of placement that only the proposing leader knows.
@@ -48,6 +49,8 @@ pub enum Placing {
 #[derive(Clone, Debug, Default)]
 struct Load {
     dead: bool,
+    /// The node is decommissioned, so even a dead node is a better choice. Set from storage level 7 on.
+    is_last_resort: bool,
     replicas: usize,
     leaders: usize,
     rack: Option<String>,
@@ -65,6 +68,7 @@ impl Loads {
         let leaves = |node: &Node| image.duty(node.id) == Some(Duty::Leaving);
         let empty = |node: &Node| Load {
             dead: terms.dead.contains(&node.id) || leaves(node),
+            is_last_resort: leaves(node) && image.settings.has(Level::V7),
             rack: node.rack.clone(),
             ..Load::default()
         };
@@ -146,7 +150,9 @@ impl Loads {
                 .nodes
                 .iter()
                 .filter(|(id, load)| !chosen.contains(id) && load.replicas < self.replicas_max && may(load));
-            let best = free.min_by_key(|(id, load)| (load.dead, used(load), load.replicas, load.leaders, **id));
+            let best = free.min_by_key(|(id, load)| {
+                (load.is_last_resort, load.dead, used(load), load.replicas, load.leaders, **id)
+            });
             chosen.push(best.map(|(id, _)| *id).ok_or_else(|| self.full())?);
         }
         Ok(chosen)

@@ -2,7 +2,10 @@
 
 use super::*;
 use crate::controller::growth::tests::counted;
-use crate::controller::{Command, ControllerMachine, CreateTopics, NewTopic, Outcome, Registration};
+use crate::controller::{
+    Command, ControllerMachine, CreateTopics, FeatureUpdate, NewTopic, Outcome, Placing, Registration, STORAGE_VERSION,
+    Terms, UpdateFeatures,
+};
 use crate::ids::{PartitionIndex, StoreId, TopicId};
 use crate::machine::{At, Out};
 
@@ -134,6 +137,44 @@ fn a_leaving_node_gets_no_replica_while_other_nodes_suffice() {
     world.apply(Command::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false }));
     let image = world.0.image();
     assert!(image.topic("u").unwrap().partitions.iter().all(|partition| !partition.is_on(NodeId(3))));
+}
+
+/// Node 4 is being decommissioned, and has no replica.
+fn with_empty_leaving_node(level: Level) -> World {
+    let mut world = World::new();
+    let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: level.number(), may_lower: false };
+    // An upgrade is always admitted, so it has no estimate of its growth that `World::apply` could check.
+    let upgrade = Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false });
+    world.1 += 1;
+    world.0.apply(At { index: world.1 as u64, term: 1, leader_ts: 0 }, upgrade, &mut Out::default());
+
+    let registration = Registration { id: NodeId(4), store: StoreId(4), listeners: BTreeMap::new(), rack: None };
+    world.apply(Command::RegisterNode(registration));
+    assert_eq!(world.start(1, OperationKind::Decommission(NodeId(4))), Ok(1));
+    world
+}
+
+#[test]
+fn from_level_7_a_dead_node_gets_a_replica_before_a_leaving_one() {
+    for (level, is_used) in [(Level::V6, true), (Level::V7, false)] {
+        let mut world = with_empty_leaving_node(level);
+        let topic = NewTopic { partitions: 1, replication: 3, ..NewTopic::named("u", TopicId([2; 16])) };
+        let what = Placing::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false });
+        world.apply(Command::Place { terms: Terms { dead: [NodeId(3)].into(), ..Terms::default() }, what });
+        assert!(world.0.image().topic("u").is_some());
+        assert_eq!(world.0.image().is_used(NodeId(4)), is_used, "{level:?}");
+    }
+}
+
+#[test]
+fn from_level_7_a_decommission_cannot_finish_while_its_node_has_a_replica() {
+    for (level, can_finish) in [(Level::V6, true), (Level::V7, false)] {
+        let mut world = with_empty_leaving_node(level);
+        let topic = NewTopic { partitions: 1, replication: 4, ..NewTopic::named("u", TopicId([2; 16])) };
+        world.apply(Command::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, auto: false }));
+        assert!(world.0.image().is_used(NodeId(4)));
+        assert_eq!(world.steer(1, OperationState::Finished).is_ok(), can_finish, "{level:?}");
+    }
 }
 
 #[test]
