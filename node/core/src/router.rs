@@ -271,9 +271,15 @@ impl Router {
         behind
     }
 
-    /// Whether a quorum answers the leader of `group`, by the leader's own report. `None` if there is no such report.
+    /// Whether a quorum answers the leader of `group`, by the leader's own report. `None` if there is no such report,
+    /// or if the leader has just resumed after a long pause and may not know yet that a node is dead.
     pub fn leader_has_quorum(&self, group: GroupId) -> Option<bool> {
-        self.leader_and_behind(group).map(|(leader, behind)| !behind.contains(&leader))
+        let (leader, behind) = self.leader_and_behind(group)?;
+        if behind.contains(&leader) {
+            return Some(false);
+        }
+        let has_just_resumed = self.peers.read().get(&leader).is_some_and(liveness::Peer::has_just_resumed);
+        if has_just_resumed && self.has_dead() { None } else { Some(true) }
     }
 
     /// The leader of `group`, and its [`Led::behind`].

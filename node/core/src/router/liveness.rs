@@ -11,6 +11,8 @@ use super::{Led, Router};
 
 /// A node that is silent this long is gone. A shorter silence may be a pause, or this node may have just started.
 const GONE: Duration = Duration::from_secs(5);
+/// How long a process that resumes may take to miss the nodes that died meanwhile. It first reads their old heartbeats.
+const RESUME_TIME: Duration = Duration::from_secs(3);
 
 /// What this node knows of a node's process. A heartbeat makes a node `Alive` from every state. Otherwise:
 ///
@@ -63,6 +65,8 @@ pub(super) struct Peer {
     seen: Instant,
     /// The larger slack of the two nodes, at the last heartbeat.
     slack: Duration,
+    /// When this process was last heard again after it had been gone.
+    resumed: Option<Instant>,
     ended: bool,
 }
 
@@ -74,8 +78,13 @@ impl Peer {
             terms: Arc::default(),
             seen: Instant::now(),
             slack: state.slack,
+            resumed: None,
             ended: false,
         }
+    }
+
+    pub(super) fn has_just_resumed(&self) -> bool {
+        self.resumed.is_some_and(|resumed| resumed.elapsed() < RESUME_TIME)
     }
 
     pub(super) fn lives_at(&self, then: Instant, dead_after: Duration) -> bool {
@@ -98,6 +107,9 @@ impl Router {
             *peer = Peer::new(state);
         }
 
+        if peer.seen.elapsed() >= GONE {
+            peer.resumed = Some(Instant::now());
+        }
         peer.state = state;
         peer.seen = Instant::now();
         peer.slack = slack;
@@ -250,6 +262,25 @@ mod tests {
         assert_eq!(known(), (Liveness::Paused, true, false));
         advance(GONE - DEAD_AFTER).await;
         assert_eq!(known(), (Liveness::Missing, true, true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_quorum_of_a_resumed_leader_is_unknown_until_it_could_have_missed_a_dead_node() {
+        const GROUP: GroupId = GroupId(1024);
+        let router = Router::new(NodeId(1), DEAD_AFTER);
+        let quorum_after_heartbeat = || {
+            router.heard(OTHER, PeerState::default(), Some([(GROUP, Led { term: 1, behind: BTreeSet::new() })].into()));
+            router.leader_has_quorum(GROUP)
+        };
+        assert_eq!(quorum_after_heartbeat(), Some(true));
+        advance(GONE).await;
+        router.heard(NodeId(3), PeerState::default(), None);
+        assert_eq!(quorum_after_heartbeat(), Some(true), "no node is dead");
+
+        advance(DEAD_AFTER).await;
+        assert_eq!(quorum_after_heartbeat(), None);
+        advance(RESUME_TIME).await;
+        assert_eq!(quorum_after_heartbeat(), Some(true));
     }
 
     #[tokio::test(start_paused = true)]
