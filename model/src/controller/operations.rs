@@ -162,6 +162,12 @@ impl Operation {
         (0..).zip(&self.moves).filter(|(place, _)| !self.done.contains(place))
     }
 
+    /// Whether this is a decommission whose node is still used. A topic can be created between the leader's last look
+    /// at the node and its command to finish. Releases below storage level 7 do not check this.
+    fn has_late_replica(&self, image: &Image) -> bool {
+        image.settings.has(Level::V7) && matches!(self.kind, OperationKind::Decommission(node) if image.is_used(node))
+    }
+
     fn end(&mut self, state: OperationState) {
         self.state = state;
         if state == OperationState::Finished {
@@ -215,7 +221,9 @@ impl Image {
                 self.founders = self.founders.min(self.nodes.len() as u32);
                 Ok(0)
             }
-            Operate::Steer { id, to: OperationState::Finished, .. } if self.has_late_replica(id) => {
+            Operate::Steer { id, to: OperationState::Finished, .. }
+                if self.operations.get(&id).is_some_and(|operation| operation.has_late_replica(self)) =>
+            {
                 Err(Error::new(Code::InvalidRequest, "the decommissioned node has received a new replica".to_owned()))
             }
             Operate::Steer { id, to, note } => self.change_operation(id, now_ms, |operation| {
@@ -227,13 +235,6 @@ impl Image {
             }
             Operate::Restore(node) => self.restore_node(node, now_ms),
         }
-    }
-
-    /// Whether the operation is a decommission whose node is still used. A topic can be created between the leader's
-    /// last look at the node and its command to finish. Releases below storage level 7 do not check this.
-    fn has_late_replica(&self, id: u64) -> bool {
-        let kind = self.operations.get(&id).map(|operation| operation.kind);
-        self.settings.has(Level::V7) && matches!(kind, Some(OperationKind::Decommission(node)) if self.is_used(node))
     }
 
     fn start_operation(&mut self, start: Start, started_ms: i64) -> Result<u64, Error> {
