@@ -259,3 +259,30 @@ fn contested_nodes(testimonies: &[Testimony]) -> BTreeSet<NodeId> {
     let is_contested = |hello: &&Hello| testimonies.iter().any(|other| other.has_heard_rival(hello, PAUSE_TIMEOUT));
     testimonies.iter().map(|testimony| &testimony.hello).filter(is_contested).map(|hello| hello.node).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use model::StoreId;
+
+    use super::*;
+    use crate::peer::directory::Directory;
+    use crate::peer::hello::Lane;
+    use crate::peer::identity::{Evidence, HeardProcess, HeardProcesses, Registry};
+
+    fn testimony(node: u32, boot: u64, heard: HeardProcesses) -> Testimony {
+        let hello = Directory::new(NodeId(node), StoreId(10), boot).hello(Lane::Inquiry);
+        Testimony { hello, starts: Vec::new(), evidence: Evidence::default(), registry: Registry::default(), heard }
+    }
+
+    #[test]
+    fn a_node_is_contested_only_while_a_third_node_hears_another_of_its_processes() {
+        let timeout_ms = u64::try_from(PAUSE_TIMEOUT.as_millis()).unwrap();
+        for (boot, silence_ms, is_contested) in [(7, timeout_ms - 1, true), (7, timeout_ms, false), (8, 0, false)] {
+            let heard = HeardProcesses::from([(NodeId(1), HeardProcess { boot, silence_ms })]);
+            let testimonies = [testimony(1, 8, HeardProcesses::new()), testimony(2, 1, heard)];
+
+            let expected = BTreeSet::from_iter(is_contested.then_some(NodeId(1)));
+            assert_eq!(contested_nodes(&testimonies), expected, "boot {boot}, silent for {silence_ms} ms");
+        }
+    }
+}
