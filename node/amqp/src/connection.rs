@@ -26,7 +26,7 @@ use wire::amqp::{Frame, Kind, ReplyCode};
 use super::alarm::Alarm;
 use super::assembly::{Assembly, Command, Memory};
 use super::channel::Channel;
-use super::end::{CLOSE_TIMEOUT, End, close_handshake, drain_input};
+use super::end::{CLIENT_CLOSE_TIMEOUT, CLOSE_TIMEOUT, End, close_handshake, drain_input};
 use super::failure::{self, Failure, failure};
 use super::handshake::{Agreed, Handshake};
 use super::input::Input;
@@ -56,7 +56,13 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
     let output = Arc::new(Output::default());
     let (end, has_heard) = {
         let mut write = Box::pin(output.write_all(&mut writer));
-        let live = Box::pin(live(&mut input, &output, &shared, &caller, registered, &stop, has_place));
+        let live = Box::pin(async {
+            let end = live(&mut input, &output, &shared, &caller, registered, &stop, has_place).await;
+            if matches!(end, End::Closed) {
+                drain_input(&mut input, CLIENT_CLOSE_TIMEOUT, &stop).await;
+            }
+            end
+        });
         tokio::select! {
             biased;
             end = live => {
@@ -70,7 +76,7 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
         }
     };
     if has_heard {
-        drain_input(&end, input, &stop).await;
+        drain_input(&mut input, CLOSE_TIMEOUT, &stop).await;
     } else {
         input.into_reader().unsplit(writer).reset();
     }

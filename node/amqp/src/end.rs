@@ -1,5 +1,8 @@
 //! Closes a connection. Invariant: the last frames arrive even if the client is still sending. Closing a socket with
 //! unread bytes resets the connection, which discards what the client has not read.
+//!
+//! After close-ok, the client closes the socket first, as with RabbitMQ. The Go clients report a failed connection if
+//! the end of the stream follows close-ok directly.
 
 use std::time::Duration;
 
@@ -16,8 +19,8 @@ use super::output::Output;
 /// The limit for each step of closing: finishing commands, waiting for close-ok, flushing, and waiting for the socket
 /// to close.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a client may keep its socket open after an orderly close.
-const FORGET_MAX: Duration = Duration::from_secs(30);
+/// How long a client may keep its socket open after close-ok.
+pub const CLIENT_CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub enum End {
@@ -50,7 +53,10 @@ impl From<input::Error> for End {
 /// Sends close-ok, or sends close and discards frames until the client answers.
 pub async fn close_handshake<R: AsyncRead + Unpin>(end: &End, input: &mut Input<R>, output: &Output) {
     match end {
-        End::Closed => output.put_method(0, connection::CloseOk {}),
+        End::Closed => {
+            output.stop_heartbeats();
+            output.put_method(0, connection::CloseOk {});
+        }
         End::Dropped(_) | End::Lost(_) => {}
         End::Failed(failure) => {
             output.put_method(0, failure.connection_close());
@@ -78,11 +84,10 @@ fn own_method(frame: Frame) -> Option<connection::Method> {
 }
 
 /// Discards input until the client closes its socket or the time is up.
-pub async fn drain_input<R: AsyncRead + Unpin>(end: &End, mut input: Input<R>, stop: &Stop) {
-    let end_timeout = if matches!(end, End::Closed) { FORGET_MAX } else { CLOSE_TIMEOUT };
+pub async fn drain_input<R: AsyncRead + Unpin>(input: &mut Input<R>, limit: Duration, stop: &Stop) {
     tokio::select! {
         () = input.forget() => {}
-        () = tokio::time::sleep(end_timeout) => {}
+        () = tokio::time::sleep(limit) => {}
         () = stop.stopped() => {}
     }
 }

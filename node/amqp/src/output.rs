@@ -38,6 +38,11 @@ impl Output {
         self.beat_ms.store(u64::try_from(beat.as_millis()).unwrap_or(0), Ordering::Relaxed);
     }
 
+    /// Takes effect with the next frame that is queued.
+    pub fn stop_heartbeats(&self) {
+        self.beat_ms.store(0, Ordering::Relaxed);
+    }
+
     async fn beat(&self) {
         let beat_ms = self.beat_ms.load(Ordering::Relaxed);
         sleep(if beat_ms == 0 { Duration::MAX } else { Duration::from_millis(beat_ms) }).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use wire::amqp::method::{Method, basic, channel, confirm, connection};
 use wire::amqp::{Value, frame};
 
@@ -25,8 +25,22 @@ async fn a_close_is_answered_though_the_client_still_sends() {
             sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(client.method(0).await, connection::CloseOk {}.into());
-        assert_eq!(client.frame().await, None);
+        client.close_socket().await;
     }
+}
+
+/// The Go clients report a failed connection if the end of the stream follows close-ok directly.
+#[tokio::test]
+async fn after_close_ok_the_node_sends_nothing_and_waits_for_the_client_to_close_the_socket() {
+    let node = start().await;
+    let mut client = Frames::open_with(&node, "/", 2).await;
+    assert_eq!(client.method(0).await, connection::OpenOk {}.into());
+    assert_eq!(client.ask(0, connection::Close::default()).await, connection::CloseOk {}.into());
+
+    // A heartbeat would be due after one second.
+    let next = timeout(Duration::from_millis(1_500), client.frame()).await;
+    assert!(next.is_err(), "{next:?}");
+    client.close_socket().await;
 }
 
 /// pika cancels a channel's consumers before it closes the channel.

@@ -171,6 +171,12 @@ impl Frames {
         }
     }
 
+    /// Closes this side of the socket. The node must then close its side without another frame.
+    pub async fn close_socket(&mut self) {
+        self.stream.shutdown().await.expect("the socket is open");
+        assert_eq!(self.frame().await, None);
+    }
+
     /// Whether the connection ended by a reset. Discards all bytes up to the end.
     pub async fn is_reset(&mut self) -> bool {
         loop {

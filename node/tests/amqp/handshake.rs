@@ -111,7 +111,7 @@ async fn a_close_is_answered_and_a_stopping_node_sends_connection_forced() {
     let mut client = Frames::channel(&node).await;
     let close = connection::Close { reply_code: 200, ..Default::default() };
     assert_eq!(client.ask(0, close).await, connection::CloseOk {}.into());
-    assert_eq!(client.frame().await, None);
+    client.close_socket().await;
     let mut client = Frames::channel(&node).await;
     let stopping = tokio::spawn(node.running.stop());
     assert!(client.closed(320).await.starts_with("CONNECTION_FORCED"));

@@ -105,7 +105,7 @@ async fn say_and_close(mut client: Frames, mut words: BytesMut) {
     frame::put_method(&mut words, 0, &close.into(), 4_096).expect("a small method");
     client.raw(&words).await;
     assert_eq!(client.method(0).await, connection::CloseOk {}.into());
-    assert_eq!(client.frame().await, None);
+    client.close_socket().await;
 }
 
 #[tokio::test]
