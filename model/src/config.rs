@@ -13,7 +13,7 @@ mod transactions;
 pub use broker::{BROKER_KEYS, PRODUCER_ID_EXPIRATION, TRANSACTION_TIMEOUT_MAX};
 pub use group::{CLIENT_METRICS_KEYS, GROUP_KEYS};
 pub use hints::{BROKER_HINTS, HOURS_KEYS, REAUTH_KEY, UNKNOWN_BROKER_KEY};
-pub use own::{OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
+pub use own::{CLASSIC_DELIVERY_COUNT, OWN_KEYS, RECLAIM_HISTORY, THREE_FOR_TWO};
 use share::SHARE_KEYS;
 pub use topic::{REDIS_VALUE, TOPIC_KEYS};
 use transactions::TRANSACTION_KEYS;
@@ -146,6 +146,10 @@ fn level5_broker_key(name: &str) -> Option<&'static Key> {
     find(TRANSACTION_KEYS, name).or_else(|| find(SHARE_KEYS, name))
 }
 
+fn level7_broker_key(name: &str) -> Option<&'static Key> {
+    if name == CLASSIC_DELIVERY_COUNT { find(OWN_KEYS, name) } else { None }
+}
+
 /// The broker keys of all tables.
 pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
     [BROKER_KEYS, BROKER_HINTS, OWN_KEYS, SHARE_KEYS, TRANSACTION_KEYS].into_iter().flatten()
@@ -153,7 +157,8 @@ pub fn broker_keys() -> impl Iterator<Item = &'static Key> {
 
 /// Whether the stored value of a broker key can take effect. A build that did not know the key has stored [`HIDDEN`].
 pub fn is_usable(name: &str, value: &str) -> bool {
-    level5_broker_key(name).is_none_or(|key| value != HIDDEN && key.check(value).is_ok())
+    let late_key = level5_broker_key(name).or_else(|| level7_broker_key(name));
+    late_key.is_none_or(|key| value != HIDDEN && key.check(value).is_ok())
 }
 
 /// Pairs of Kafka's name for a broker key and the name in the image, which nodes of every build know.
@@ -187,6 +192,9 @@ impl Key {
 
     /// The storage level below which apply takes a broker key for an unknown name, if the key came after level 3.
     pub fn checked_from(&self) -> Option<Level> {
+        if level7_broker_key(self.name).is_some() {
+            return Some(Level::V7);
+        }
         if self.is_own() { Some(Level::V4) } else { level5_broker_key(self.name).map(|_| Level::V5) }
     }
 

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::compaction;
 use crate::config::{
-    self, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, REAUTH_KEY, RECLAIM_HISTORY, TOPIC_KEYS, UNKNOWN_BROKER_KEY,
+    self, CLASSIC_DELIVERY_COUNT, CLIENT_METRICS_KEYS, GROUP_KEYS, HOURS_KEYS, Key, REAUTH_KEY, RECLAIM_HISTORY,
+    TOPIC_KEYS, UNKNOWN_BROKER_KEY,
 };
 use crate::controller::image::Configs;
 use crate::controller::topology::LogOperation;
@@ -152,12 +153,15 @@ impl Image {
         described(name, key, synonyms)
     }
 
-    /// The value of a broker key that nobody has set. An upgrade must not begin to delete what a cluster has kept.
+    /// The value of a broker key that nobody has set. Some defaults are different in a new cluster, because an upgrade
+    /// must not change what a cluster deletes or what its clients receive.
     pub fn broker_default(&self, key: &Key) -> Option<&'static str> {
-        if key.name == RECLAIM_HISTORY && self.settings.sections.founded_at.is_some() {
-            return Some("true");
+        let first_level = self.settings.sections.founded_at;
+        match key.name {
+            RECLAIM_HISTORY if first_level.is_some() => Some("true"),
+            CLASSIC_DELIVERY_COUNT if first_level >= Some(Level::V7.number()) => Some("false"),
+            _ => key.default,
         }
-        key.default
     }
 
     /// The value of a broker key on `node`, or for the whole cluster; empty where Kafka has null.

@@ -28,7 +28,7 @@ pub struct Session {
     /// The client has the capability `consumer_cancel_notify`.
     pub cancels_notified: bool,
     /// The client is Flotilla's library. It wants the bit `requeue` set in the nack of a message whose only queue is
-    /// full, and reads properties of any length.
+    /// full, reads properties of any length, and counts attempts by `x-delivery-count` in every queue.
     pub is_library: bool,
     /// The owner that marks this connection's exclusive queues.
     pub owner: Owner,

@@ -5,6 +5,7 @@ mod channels;
 mod clients;
 mod cursors;
 mod definitions;
+mod delivery_count;
 mod differential;
 mod ends;
 pub mod frames;

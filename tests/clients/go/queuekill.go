@@ -143,7 +143,7 @@ func (r *killRun) declare() error {
 	if _, err := l.QueueDeclare(r.dead, true, false, false, false, nil); err != nil {
 		return err
 	}
-	arguments := amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": r.dead}
+	arguments := amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": r.dead}
 	_, err := l.QueueDeclare(r.queue, true, false, false, false, arguments)
 	return err
 }

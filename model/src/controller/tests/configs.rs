@@ -222,3 +222,29 @@ fn history_is_reclaimed_by_default_in_a_new_cluster_but_not_in_an_upgraded_one()
         assert_eq!(restored.image().broker_value(crate::config::RECLAIM_HISTORY, None), expected);
     }
 }
+
+#[test]
+fn classic_queues_count_deliveries_by_default_only_in_a_cluster_that_was_created_below_level_7() {
+    let key = crate::config::CLASSIC_DELIVERY_COUNT;
+    for (level, expected) in [(6, "true"), (7, "false")] {
+        let mut machine = cluster(1);
+        let first = FirstLevel { level, security: Vec::new(), streams: false };
+        machine.apply(At { index: 1, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
+        let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 7, may_lower: false };
+        apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
+
+        assert_eq!(machine.image().broker_value(key, None), expected);
+        assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("maybe")), Some(Code::InvalidConfig));
+    }
+}
+
+/// A node of 0.4.0 does not know the key, and proposes a placeholder for its value.
+#[test]
+fn below_level_7_the_key_for_delivery_counts_is_not_checked_and_a_placeholder_has_no_effect() {
+    let key = crate::config::CLASSIC_DELIVERY_COUNT;
+    let mut machine = begun(cluster(1));
+    for (stored, expected) in [(crate::config::HIDDEN, "true"), ("false", "false")] {
+        assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some(stored)), None);
+        assert_eq!(machine.image().broker_value(key, None), expected);
+    }
+}

@@ -146,7 +146,7 @@ impl Channel {
             let Delivered { offset, failures, .. } = delivered;
             let position = self.session.output.buffer.position();
             let held = Held { subscription: Arc::new(subscription), offset, failures, position, traced, _slot: None };
-            let Some(content) = readable(&delivered, &queue, self.session.header_frame_bytes_max()) else {
+            let Some(content) = readable(&delivered, &queue, &self.session) else {
                 held.settle(Verdict::Reject(Reason::Failed));
                 continue;
             };

@@ -22,6 +22,7 @@ use super::{Channel, streams};
 use crate::Rooms;
 use crate::failure::Result;
 use crate::output::{self, Output};
+use crate::session::Session;
 
 /// The credit of a `no_ack` consumer.
 const UNACKNOWLEDGED_CREDIT: u32 = 1000;
@@ -223,7 +224,7 @@ impl Channel {
         let position = self.session.output.buffer.position();
         let held =
             Held { subscription: consumer.subscription.clone(), offset, failures, position, traced, _slot: Some(slot) };
-        let Some(content) = readable(&message, &consumer.queue, self.session.header_frame_bytes_max()) else {
+        let Some(content) = readable(&message, &consumer.queue, &self.session) else {
             return held.settle(Verdict::Reject(Reason::Failed));
         };
         let delivery_tag = self.unacked.next_tag();
@@ -253,7 +254,7 @@ pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Optio
 }
 
 /// The message as this delivery shows it.
-pub(super) fn readable(message: &Delivered, queue: &Queue, frame_bytes_max: usize) -> Option<Content> {
+pub(super) fn readable(message: &Delivered, queue: &Queue, session: &Session) -> Option<Content> {
     let Some(record) = record(&message.record, message.offset) else {
         tracing::warn!(
             queue = queue.name,
@@ -262,10 +263,12 @@ pub(super) fn readable(message: &Delivered, queue: &Queue, frame_bytes_max: usiz
         );
         return None;
     };
-    let own = match message.failures {
-        _ if queue.is_stream() => Some((streams::OFFSET, message.offset)),
-        0 => None,
-        failures => Some(("x-delivery-count", i64::from(failures))),
+    let own = if queue.is_stream() {
+        Some((streams::OFFSET, message.offset))
+    } else if message.failures > 0 && (session.is_library || session.rooms().queues.shows_delivery_count(queue)) {
+        Some(("x-delivery-count", i64::from(message.failures)))
+    } else {
+        None
     };
-    Some(envelope::for_amqp(&record, &queue.name, own, frame_bytes_max))
+    Some(envelope::for_amqp(&record, &queue.name, own, session.header_frame_bytes_max()))
 }

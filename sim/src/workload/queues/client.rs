@@ -92,16 +92,26 @@ impl Connection {
 
     /// Like [`Self::open_as`], without a deadline. A final refusal is [`AccessError::WrongLogin`].
     pub async fn log_in(node: u32, password: Password) -> anyhow::Result<Self> {
-        Self::connect(node, password, TableBuilder::default()).await
+        Self::connect(node, password, TableBuilder::default(), false).await
     }
 
     /// Like [`Self::open`], with a `connection_name`.
     pub async fn open_named(node: u32, name: &str) -> anyhow::Result<Self> {
         let properties = TableBuilder::default().put("connection_name", &Value::text(name));
-        timeout(DEADLINE, Self::connect(node, Password::WORKLOAD, properties)).await?
+        timeout(DEADLINE, Self::connect(node, Password::WORKLOAD, properties, false)).await?
     }
 
-    async fn connect(node: u32, password: Password, properties: TableBuilder) -> anyhow::Result<Self> {
+    /// Like [`Self::open`], as Flotilla's library, which gets `x-delivery-count` from every queue.
+    pub async fn open_as_library(node: u32) -> anyhow::Result<Self> {
+        timeout(DEADLINE, Self::connect(node, Password::WORKLOAD, TableBuilder::default(), true)).await?
+    }
+
+    async fn connect(
+        node: u32,
+        password: Password,
+        properties: TableBuilder,
+        is_library: bool,
+    ) -> anyhow::Result<Self> {
         let stream = TcpStream::connect((host(node).as_str(), AMQP_PORT)).await?;
         let mut this = Self {
             stream,
@@ -113,7 +123,10 @@ impl Connection {
         };
         this.write(&frame::PROTOCOL_HEADER).await?;
         this.answer().await?;
-        let capabilities = TableBuilder::default().put("authentication_failure_close", &Value::Bool(true)).build()?;
+        let capabilities = TableBuilder::default()
+            .put("authentication_failure_close", &Value::Bool(true))
+            .put("flotilla.nack_full", &Value::Bool(is_library))
+            .build()?;
         let start_ok = connection::StartOk {
             client_properties: properties.put("capabilities", &Value::Table(capabilities)).build()?,
             mechanism: short("PLAIN"),

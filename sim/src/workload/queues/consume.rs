@@ -65,7 +65,7 @@ pub async fn run(kind: Kind, nodes: u32, history: SharedHistory, mut rng: SmallR
 
 impl<'a> Life<'a> {
     async fn begin(kind: Kind, node: u32, history: &'a SharedHistory, rng: &'a mut SmallRng) -> anyhow::Result<Self> {
-        let mut connection = Connection::open(node).await?;
+        let mut connection = Connection::open_as_library(node).await?;
         let prefetch = rng.random_range(PREFETCH);
         connection.ask(basic::Qos { prefetch_count: prefetch, ..Default::default() }).await?;
         let begun = now();
