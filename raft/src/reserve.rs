@@ -7,7 +7,7 @@
 //! - A voter with a large backlog waits only when the disk is almost full. Its group may need it for a majority, and it
 //!   must apply the deletions that free its disk. Waiting is still better than a full disk, which stops all replicas.
 //!
-//! Invariant: the controller's group never waits, and neither do entries that follow the leader's commit index.
+//! Invariant: the controller's group never waits, and neither do the uncommitted entries of the leader's own term.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -94,12 +94,14 @@ impl DiskReserve {
     }
 }
 
-/// Whether the request is a snapshot, or begins with entries that are already committed.
+/// Whether the request is a snapshot, or begins with entries that are committed or from an earlier term. A new leader
+/// sends no current commit index until it has committed an entry, and it may need this copy to do so.
 fn is_copy(call: &Call) -> bool {
     match call {
-        Call::Append(head) => {
-            head.entries.first().zip(head.committed).is_some_and(|(first, committed)| first.at.index <= committed.index)
-        }
+        Call::Append(head) => head.entries.first().is_some_and(|first| {
+            let is_committed = head.committed.is_some_and(|committed| first.at.index <= committed.index);
+            is_committed || first.at.term < head.leader.term
+        }),
         Call::Snapshot { .. } => true,
         _ => false,
     }

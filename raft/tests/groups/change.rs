@@ -316,6 +316,27 @@ async fn a_learner_waits_before_the_reserve_and_is_promoted_only_when_it_has_spa
     cluster.converge().await;
 }
 
+/// The new leader cannot commit without the follower, so its requests carry no commit index.
+#[tokio::test(start_paused = true)]
+async fn a_voter_does_not_fill_its_disk_with_the_backlog_from_a_new_leader() {
+    let mut cluster = with_reserve().await;
+    let leader = cluster.leader().await;
+    let follower = leader % 3 + 1;
+    cluster.converge().await;
+    cluster.stop(follower).await;
+    write_megabytes(&cluster.group(leader), 10).await;
+    cluster.crash(leader, 0).await;
+
+    cluster.disks[&follower].set_free(RESERVE_BYTES / 2);
+    let restarted = cluster.restart(follower).await;
+    sleep(Duration::from_secs(10)).await;
+    assert!(cluster.options.reserve.is_waiting());
+    assert_eq!(restarted.status_now().stopped, None);
+
+    cluster.disks[&follower].free();
+    write(&cluster.group(cluster.leader().await), "the group continues").await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_voter_with_a_backlog_uses_the_reserve_but_does_not_fill_its_disk() {
     let mut cluster = with_reserve().await;
