@@ -137,12 +137,25 @@ struct PurgeProgress {
 pub(crate) struct Digests {
     pub(crate) here: Option<LogDigest>,
     leader: Option<LogDigest>,
+    /// The highest term in which a leader has sent an append.
+    leader_term: u64,
     quarantine_reason: Option<String>,
     /// The replica is asking the other voters whether the group can do without it.
     pub(crate) is_quarantine_pending: bool,
 }
 
 impl Digests {
+    /// Keeps the digest from the leader of `term`, unless an earlier one of that leader is still waiting. The digest of
+    /// a former leader is dropped, because a recovery from a lost majority can replace committed entries.
+    fn note_leader(&mut self, term: u64, digest: Option<LogDigest>) {
+        if term > self.leader_term {
+            self.leader_term = term;
+            self.leader = digest;
+        } else if term == self.leader_term {
+            self.leader = self.leader.or(digest);
+        }
+    }
+
     /// Compares the two digests if they have the same index, and describes a mismatch. Drops a leader's digest that
     /// this replica has passed; the next append brings a newer one.
     pub(crate) fn check(&mut self) -> Option<String> {
@@ -303,9 +316,9 @@ impl Published {
 
     /// Compares the leader's digest, at once or when its entry is applied here. Describes a mismatch: the logs have
     /// different bytes under equal log ids, and this replica must stop.
-    pub(crate) fn compare(&self, leader: Option<LogDigest>) -> Option<String> {
+    pub(crate) fn compare(&self, term: u64, leader: Option<LogDigest>) -> Option<String> {
         let mut digests = self.digests();
-        digests.leader = digests.leader.or(leader);
+        digests.note_leader(term, leader);
         digests.check()
     }
 
@@ -401,5 +414,23 @@ impl Published {
     /// Watches the index of the last applied entry.
     pub(crate) fn index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_digest_of_the_newest_leader_is_compared() {
+        let at_24 = |digest| Some(LogDigest { index: 24, digest });
+        for (second_term, is_different) in [(1, true), (2, true), (3, false)] {
+            let mut digests = Digests::default();
+            digests.note_leader(2, at_24(7));
+            digests.note_leader(second_term, at_24(8));
+
+            digests.here = at_24(8);
+            assert_eq!(digests.check().is_some(), is_different, "term {second_term}");
+        }
     }
 }

@@ -43,7 +43,7 @@ impl RaftGroups {
             return refuse(Refusal::Stopped);
         }
         if let Call::Append(head) = &request.call
-            && let Some(difference) = open.published().compare(head.digest)
+            && let Some(difference) = open.published().compare(head.leader.term, head.digest)
         {
             open.quarantine(&difference);
             return refuse(Refusal::Stopped);
