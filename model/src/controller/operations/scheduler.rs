@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{MoveState, Operation, OperationKind, Progress};
 use crate::balance::{self, Fleet, Move};
 use crate::controller::{Duty, Image};
-use crate::ids::NodeId;
+use crate::ids::{NodeId, PartitionIndex};
 use crate::limits::{MOVES_AT_ONCE, TARGET_TIMEOUT_MINUTES};
 use crate::planted::{self, Bug};
 
@@ -103,8 +103,12 @@ impl<'a> Scheduler<'a> {
         let mut round = Round::default();
         let mut given_up = 0;
         let mut obstacles = BTreeSet::new();
+        let claimed = self.claimed_later(operation);
         for (place, one) in operation.left() {
-            let state = self.image.move_state(one);
+            let state = match self.image.move_state(one) {
+                MoveState::Waiting if claimed.contains(&(one.topic.as_str(), one.index)) => MoveState::Overtaken,
+                state => state,
+            };
             match (state, self.obstacle(one)) {
                 (MoveState::Done, _) => drop(round.progress.done.insert(place)),
                 (MoveState::Overtaken, _) if planted::is(Bug::OvertakenAwaited) => {}
@@ -137,6 +141,17 @@ impl<'a> Scheduler<'a> {
         }
         round.standing = self.standing(operation, &round, given_up);
         round
+    }
+
+    /// The partitions of later operations, to which a move of `operation` yields if it has not started. Otherwise, two
+    /// operations with opposite moves would undo each other for ever. A decommission must empty its node, so it yields
+    /// to none.
+    fn claimed_later(&self, operation: &Operation) -> BTreeSet<(&'a str, PartitionIndex)> {
+        if matches!(operation.kind, OperationKind::Decommission(_)) {
+            return BTreeSet::new();
+        }
+        let later = self.image.open_operations().filter(|other| other.id > operation.id);
+        later.flat_map(|other| other.left()).map(|(_, one)| (one.topic.as_str(), one.index)).collect()
     }
 
     fn standing(&self, operation: &Operation, round: &Round, given_up: usize) -> Standing {

@@ -212,3 +212,24 @@ fn reassigned_and_deleted_partitions_are_listed_and_are_no_failure() {
     let note = "2 partition(s) were deleted or reassigned meanwhile: t-0, t-1";
     assert_eq!(world.round(1).standing, Standing::Complete(note.to_owned()));
 }
+
+#[test]
+fn a_move_yields_to_a_later_operation_that_undoes_it() {
+    let mut world = World::new();
+    world.start(OperationKind::Rebalance, 0..1, |_| 4);
+    world.round(1);
+    let back = Move {
+        topic: "t".to_owned(),
+        index: PartitionIndex(0),
+        from: nodes([1, 2, 4]),
+        to: nodes([1, 2, 3]),
+        bytes: 1,
+    };
+    world.apply(Command::Operate(Operate::Start { token: 99, kind: OperationKind::Move, moves: vec![back], total: 0 }));
+    world.round(2);
+
+    let note = "1 partition(s) were deleted or reassigned meanwhile: t-0".to_owned();
+    assert_eq!(world.round(1).standing, Standing::Complete(note));
+    assert_eq!(world.run(2), Standing::Complete(String::new()));
+    assert_eq!(world.replicas_on(4), 0);
+}
