@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Bootstrap, Error, Roster};
 use crate::base::Membership;
+use crate::cluster::Cluster;
 use crate::peer::directory::Member;
 use crate::peer::hello::{Hello, Testimony};
 use crate::peer::identity::PAUSE_TIMEOUT;
@@ -224,11 +225,14 @@ impl Bootstrap {
     }
 
     /// While the controller has no leader here, asks the other nodes who the members are now, and where. Their
-    /// addresses may have changed, or all voters that this node knows may have been replaced.
+    /// addresses may have changed, or all voters that this node knows may have been replaced. A replica that a
+    /// recovery has frozen gets no metadata either, even if another node leads the controller.
     pub async fn refresh_members(self: Arc<Self>) {
         loop {
             sleep(REFRESH).await;
-            let has_leader = self.cluster.get().is_some_and(|cluster| cluster.controller().is_some());
+            let follows_leader =
+                |cluster: &Cluster| cluster.controller().is_some() && cluster.router.controller().is_some();
+            let has_leader = self.cluster.get().is_some_and(follows_leader);
             if has_leader || self.state.lock().roster.is_none() {
                 continue;
             }
