@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::NodeId;
 use model::controller::Duty;
+use model::level::Level;
 use node_admin::views::{Health, OperationView};
 use node_core::recovery::RecoveryReport;
 use serde_json::json;
@@ -42,6 +43,7 @@ impl Runbook {
             self.stuck_since = None;
         } else {
             finish_maintenance(world, &health, &operations).await;
+            lower_default_replication(world).await;
         }
         Ok(health)
     }
@@ -105,6 +107,16 @@ async fn finish_maintenance(world: &SharedWorld, health: &Health, operations: &[
 
     for path in paths {
         let _or_in_the_next_round = world.post(&path, json!({})).await;
+    }
+}
+
+/// docs/older-clusters.md asks for this step after a cluster below storage level 4 has lost initial nodes.
+async fn lower_default_replication(world: &SharedWorld) {
+    let image = world.with(|world| world.image.clone());
+    let nodes = image.nodes.len();
+    if !image.settings.has(Level::V4) && image.default_replication() > nodes {
+        let request = json!({ "set": { "default.replication.factor": nodes.to_string() } });
+        let _or_in_the_next_round = world.post("/v1/configs", request).await;
     }
 }
 

@@ -83,16 +83,23 @@ impl ClusterAdmin {
             let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
             outcome::node(self.control(Permit::node(remove)).await?.outcome)??;
 
-            let image = self.image();
-            if image.founders as usize > image.nodes.len()
-                && let Err(error) = self.operate(Operate::ForgetFounders).await
-            {
+            if let Err(error) = forget_removed_founders(self).await {
                 tracing::warn!(%error, "the default replication factor of new topics and queues still counts the \
                                         removed node: set default.replication.factor");
             }
             Ok(())
         })
     }
+}
+
+/// Stops counting removed initial nodes in the default replication factor. This is a command of its own, which can be
+/// lost after a removal, so the controller's leader repeats it.
+pub(super) async fn forget_removed_founders(cluster: &Cluster) -> Result<(), NotBegun> {
+    let image = cluster.image();
+    if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
+        cluster.operate(Operate::ForgetFounders).await?;
+    }
+    Ok(())
 }
 
 impl Cluster {

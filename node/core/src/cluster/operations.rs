@@ -11,11 +11,13 @@ use model::controller::{
     self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
     ReplicaChange, Terms, Wanted,
 };
+use model::level::Level;
 use model::planted::{self, Bug};
 use model::{NodeId, PartitionIndex, limits};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ClusterAdmin;
+use super::leaving::forget_removed_founders;
 use super::news::{NEWS_TIMEOUT, await_news, wait_until};
 use super::{Cluster, outcome};
 use crate::access::Permit;
@@ -252,6 +254,11 @@ impl Cluster {
             }
             let image = self.image();
             if image.open_operations().next().is_none() {
+                if image.settings.has(Level::V4)
+                    && let Err(error) = forget_removed_founders(&self).await
+                {
+                    tracing::debug!(%error, "the default replication factor still counts removed nodes; retrying");
+                }
                 if Instant::now() >= widen_at && !self.widen_shards(&image).await {
                     widen_at = Instant::now() + WIDEN_RETRY_DELAY;
                 }
