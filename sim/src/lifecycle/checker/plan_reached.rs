@@ -1,7 +1,7 @@
 //! C4: an operation that has ended has carried out its original plan, or its note names each move that it skipped. A
 //! finished decommission leaves no replica on its node. An operation gives up a silent target after five minutes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::NodeId;
@@ -25,6 +25,8 @@ struct Plan {
 
 struct PlannedMove {
     original: Move,
+    /// The targets whose disks have held the log. One target may be lost before another has its copy.
+    copied_to: BTreeSet<NodeId>,
     /// The metadata has asked for the planned nodes, and the disk of every target has held the log.
     is_reached: bool,
     /// The operation has chosen other nodes.
@@ -61,14 +63,19 @@ impl Plan {
         let mut moves = Vec::new();
         for (place, original) in (0_u32..).zip(&operation.moves) {
             let is_reached = operation.done.contains(&place);
-            moves.push(PlannedMove { original: original.clone(), is_reached, is_changed: false });
+            moves.push(PlannedMove {
+                original: original.clone(),
+                copied_to: BTreeSet::new(),
+                is_reached,
+                is_changed: false,
+            });
         }
         Self { moves, told: None }
     }
 
     fn follow(&mut self, world: &mut World, operation: &Operation) {
         for (place, planned) in self.moves.iter_mut().enumerate() {
-            planned.is_reached = planned.is_reached || is_reached(world, &planned.original);
+            planned.follow_copies(world);
             planned.is_changed |= operation.moves.get(place).is_some_and(|current| current.to != planned.original.to);
         }
 
@@ -112,13 +119,20 @@ impl Plan {
     }
 }
 
-fn is_reached(world: &World, one: &Move) -> bool {
-    let Some(partition) = world.image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index)) else {
-        return false;
-    };
-    let holds_log = |node: NodeId| {
-        let directory = world.host_of(node.0).and_then(|host| world.directory(host));
-        directory.is_some_and(|directory| directory.disk.durable_last(partition.group).is_some())
-    };
-    partition.wanted().map(|replica| replica.node()).eq(one.to.iter().copied()) && one.targets().all(holds_log)
+impl PlannedMove {
+    fn follow_copies(&mut self, world: &World) {
+        let one = &self.original;
+        let partition = world.image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
+        let Some(partition) = partition.filter(|_| !self.is_reached) else { return };
+        if !partition.wanted().map(|replica| replica.node()).eq(one.to.iter().copied()) {
+            return;
+        }
+
+        let holds_log = |node: &NodeId| {
+            let directory = world.host_of(node.0).and_then(|host| world.directory(host));
+            directory.is_some_and(|directory| directory.disk.durable_last(partition.group).is_some())
+        };
+        self.copied_to.extend(one.targets().filter(holds_log));
+        self.is_reached = one.targets().all(|target| self.copied_to.contains(&target));
+    }
 }
