@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use model::config::CLASSIC_DELIVERY_COUNT;
 use model::controller::topology::Queue;
 use model::cursor::ackset::{Reason, Verdict};
 use node_core::access::Read;
 use node_core::base::trace::{Traced, TracedOperation, age_ms};
 use node_core::delivery::MeteredCredit;
 use node_core::message::{Content, envelope, record};
+use node_core::queues::Rules;
 use node_core::queues::{CREDIT_MAX, Delivered, QueueEvent, Subscription};
 use tokio::sync::mpsc;
 use wire::amqp::ShortStr;
@@ -265,10 +267,26 @@ pub(super) fn readable(message: &Delivered, queue: &Queue, session: &Session) ->
     };
     let own = if queue.is_stream() {
         Some((streams::OFFSET, message.offset))
-    } else if message.failures > 0 && (session.is_library || session.rooms().queues.shows_delivery_count(queue)) {
+    } else if message.failures > 0 && shows_delivery_count(session, queue) {
         Some(("x-delivery-count", i64::from(message.failures)))
     } else {
         None
     };
     Some(envelope::for_amqp(&record, &queue.name, own, session.header_frame_bytes_max()))
+}
+
+/// Whether a queue tells its consumers how often a message has failed. RabbitMQ does that only in quorum queues, and
+/// some clients of classic queues reject the header.
+fn shows_delivery_count(session: &Session, queue: &Queue) -> bool {
+    let rooms = session.rooms();
+    let Rules { arguments, typed_retry, .. } = rooms.queues.rules(queue);
+    let has_retry_delay = arguments.retry.is_some() || typed_retry.is_some();
+    let has_delivery_limit = arguments.delivery_limit.is_some_and(|limit| limit >= 0);
+
+    session.is_library
+        || arguments.queue_type.as_deref() == Some("quorum")
+        || has_delivery_limit
+        || has_retry_delay
+        || queue.spec.ordered_by().is_some()
+        || rooms.queues.image().broker_value(CLASSIC_DELIVERY_COUNT, Some(rooms.queues.node_id())) == "true"
 }

@@ -11,7 +11,7 @@ use model::{GroupId, NodeId, limits};
 use super::ClusterAdmin;
 use super::fleet::is_exclusive;
 use super::news::await_news;
-use super::operations::require_space;
+use super::operations::{forget_removed_founders, require_space};
 use super::{Cluster, NotBegun, outcome};
 use crate::access::Permit;
 use crate::base::Error;
@@ -90,16 +90,6 @@ impl ClusterAdmin {
             Ok(())
         })
     }
-}
-
-/// Stops counting removed initial nodes in the default replication factor. This is a command of its own, which can be
-/// lost after a removal, so the controller's leader repeats it.
-pub(super) async fn forget_removed_founders(cluster: &Cluster) -> Result<(), NotBegun> {
-    let image = cluster.image();
-    if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
-        cluster.operate(Operate::ForgetFounders).await?;
-    }
-    Ok(())
 }
 
 impl Cluster {

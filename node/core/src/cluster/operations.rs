@@ -17,7 +17,6 @@ use model::{NodeId, PartitionIndex, limits};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ClusterAdmin;
-use super::leaving::forget_removed_founders;
 use super::news::{NEWS_TIMEOUT, await_news, wait_until};
 use super::{Cluster, outcome};
 use crate::access::Permit;
@@ -196,6 +195,16 @@ impl ClusterAdmin {
         }
         self.operate(Operate::Steer { id, to, note: String::new() }).await.map(drop)
     }
+}
+
+/// Stops counting removed initial nodes in the default replication factor. This is a command of its own, which can be
+/// lost after a removal, so the controller's leader repeats it.
+pub(super) async fn forget_removed_founders(cluster: &Cluster) -> Result<(), NotBegun> {
+    let image = cluster.image();
+    if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
+        cluster.operate(Operate::ForgetFounders).await?;
+    }
+    Ok(())
 }
 
 /// Ends an operation as cancelled or failed, and reverts the moves that are still copying.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::config::CLASSIC_DELIVERY_COUNT;
 use model::controller::topology::{AppliesTo, Arguments, Policy, Queue, TopologyChange};
 use model::controller::{Image, TopologyError};
 use model::level::Level;
@@ -155,20 +154,6 @@ impl Queues {
     /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, queue: &Queue) -> Rules {
         self.policies.rules(&self.image(), queue)
-    }
-
-    /// Whether a queue tells its consumers how often a message has failed. RabbitMQ does that only in quorum queues,
-    /// and some clients of classic queues reject the header.
-    pub fn shows_delivery_count(&self, queue: &Queue) -> bool {
-        let Rules { arguments, typed_retry, .. } = self.rules(queue);
-        let has_retry_delay = arguments.retry.is_some() || typed_retry.is_some();
-        let has_delivery_limit = arguments.delivery_limit.is_some_and(|limit| limit >= 0);
-
-        arguments.queue_type.as_deref() == Some("quorum")
-            || has_delivery_limit
-            || has_retry_delay
-            || queue.spec.ordered_by().is_some()
-            || self.image().broker_value(CLASSIC_DELIVERY_COUNT, Some(self.node_id())) == "true"
     }
 
     /// Whether any of these queues may deduplicate.
