@@ -396,8 +396,8 @@ def unusual_streams_arrive_whole() -> None:
 
         assert "--no-rollback" in move.command("cutover", "--stream", "ids", status=1)
         assert "full: max_bytes is raised" in move.cutover("*")
-        move.assert_same("empty", "purged", "full", "sealed", "ids", "sparse", "added", "history")
-        assert b"Tag: a\r\nTag: b\r\n" in base64.b64decode(new.messages("headers")[1]["hdrs"])
+        move.assert_same("empty", "purged", "full", "sealed", "ids", "headers", "sparse", "added", "history")
+        assert base64.b64decode(new.messages("headers")[1]["hdrs"]) == block
         assert new.do("STREAM.INFO.sealed")["config"]["sealed"]
         new.stream("empty", max_msgs=7)
         new.stream("ids", duplicate_window=3600 * SECOND, metadata={"team": "a"})

@@ -286,6 +286,8 @@ fn no_client_can_name_the_requester() {
         "NATS/1.0\r\nKept: yes\r\nnats-request-info:forged\r\n NATS-REQUEST-INFO : forged\r\n\r\n",
         "NATS/1.0\nNats-Request-Info: forged\nKept: yes\r\n\r\n",
         "NATS/1.0  Nats-Request-Info: forged\r\nKept: yes\r\n\r\n",
+        "NATS/1.0\r\nKept: yes\r\n\x0bNats-Request-Info\u{a0}: forged\r\n\r\n",
+        "NATS/1.0\r\nKept: yes\r\na: 1\rNats-Request-Info: forged\r\nb\rNats-Request-Info: forged\r\n\r\n",
     ] {
         let message = Message { headers: block.to_owned(), ..Message::new("tasks.1", "x") };
         assert!(bob.request(message).unwrap().json()["error"].is_null());

@@ -246,7 +246,7 @@ pub fn nats_reply(mut bytes: &[u8]) {
 
 /// Bytes as a NATS connection receives them: an operation needs all of its bytes, and its headers survive a new block.
 pub fn nats(mut bytes: &[u8]) {
-    use wire::nats::{Headers, Next, Operation, fields, next};
+    use wire::nats::{Headers, Next, Operation, fields, lines, next};
     while let Ok(Next::Whole(operation, length)) = next(bytes, 1 << 20) {
         assert_eq!(next(&bytes[..length], 1 << 20), Ok(Next::Whole(operation, length)));
         assert_eq!(next(&bytes[..length - 1], 1 << 20), Ok(Next::Needs(length)));
@@ -254,6 +254,8 @@ pub fn nats(mut bytes: &[u8]) {
             let block =
                 fields(message.headers).fold(Headers::default(), |block, (name, value)| block.with(name, value));
             assert!(fields(&block.build()).count() <= fields(message.headers).count());
+            let same = lines(message.headers).fold(Headers::default(), |all, (name, value)| all.with_line(name, value));
+            assert!(lines(&same.build()).eq(lines(message.headers)));
             message.put(&mut Vec::new(), "1");
         }
         bytes = &bytes[length..];

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 
 use crate::Decimal;
 
-pub use headers::{Headers, fields};
+pub use headers::{Headers, fields, lines};
 pub use operation::{Error, LINE_BYTES_MAX, Next, Operation, next};
 pub use reply::{Reply, next_reply};
 

@@ -46,6 +46,8 @@ const NEW_DEATHS: &[u8] = b"amqp.new-deaths";
 const BLIND_KEY: &[u8] = b"amqp.bcc";
 /// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
 pub const RESERVED: &[u8] = b"amqp.";
+/// The prefix of the headers that describe the origin and the cause of a named cursor's dead letter (KIP-1191).
+pub const DEAD_LETTER_PREFIX: &str = "__dlq.errors.";
 /// The AMQP header in which consumers see the key of a record that a Kafka client has produced.
 const KAFKA_KEY: &[u8] = b"kafka.key";
 /// The message header, or the field of a Redis stream entry, that marks a delivery as an envelope (see `envelope.rs`).

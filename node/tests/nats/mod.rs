@@ -2,6 +2,7 @@
 //! and the nodes run on the runtime's others.
 mod bursts;
 mod carried;
+mod headers;
 mod idle;
 mod inactive;
 mod index;

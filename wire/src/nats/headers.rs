@@ -15,6 +15,18 @@ pub fn fields(block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
+/// The lines of a block after its first, for [`Headers::with_line`]. Each is split at its first colon, and loses only
+/// one space after that colon. A line without a colon has no value.
+pub fn lines(block: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    let all = block.strip_suffix(b"\r\n").unwrap_or_default();
+    all.split_inclusive(|byte| *byte == b'\n').skip(1).map(|line| {
+        let line = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
+        let Some(colon) = line.iter().position(|byte| *byte == b':') else { return (line, None) };
+        let value = &line[colon + 1..];
+        (&line[..colon], Some(value.strip_prefix(b" ").unwrap_or(value)))
+    })
+}
+
 fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_graphic() && *byte != b':')
 }
@@ -51,6 +63,21 @@ impl Headers {
         self.0.extend_from_slice(name);
         self.0.extend_from_slice(b": ");
         self.line(value.as_ref());
+        self
+    }
+
+    /// Adds one of the [`lines`] that a NATS client has published, whatever its name. Some clients fail at an unusual
+    /// line, so other text must go through [`Self::with`]. A line feed becomes a blank.
+    #[must_use]
+    pub fn with_line(mut self, name: &[u8], value: Option<&[u8]>) -> Self {
+        if self.0.is_empty() {
+            self.line(VERSION);
+        }
+        let separator: &[u8] = if value.is_some() { b": " } else { b"" };
+        for part in [name, separator, value.unwrap_or_default()] {
+            self.0.extend(part.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }));
+        }
+        self.0.extend_from_slice(b"\r\n");
         self
     }
 

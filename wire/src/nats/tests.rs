@@ -1,6 +1,6 @@
 //! Operations, messages and headers against known bytes. Also keeps the seeds of the fuzz target current.
 
-use super::{Error, Headers, Message, Next, Operation, Reply, fields, next, next_reply};
+use super::{Error, Headers, Message, Next, Operation, Reply, fields, lines, next, next_reply};
 use crate::sasl::LOGIN_BYTES_MAX;
 use crate::testing::check_seed;
 
@@ -99,4 +99,17 @@ fn a_header_cannot_end_its_line_or_its_block() {
     Message { subject: "a", headers: &headers, ..Message::default() }.put(&mut out, "1");
     Message { subject: "a", reply: "r", headers: b"", payload: &[b'x'; 10] }.put(&mut out, "2");
     assert_eq!(out, b"HMSG a 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\nMSG a 2 r 10\r\nxxxxxxxxxx\r\n");
+}
+
+#[test]
+fn the_lines_of_a_block_build_it_again() {
+    let rebuilt = |block: &str| {
+        let built = lines(block.as_bytes()).fold(Headers::default(), |all, (name, value)| all.with_line(name, value));
+        String::from_utf8(built.build()).expect("text")
+    };
+    let odd = "NATS/1.0\r\n a b :  1 \r\n: 2\r\nno colon\r\n\r\nü: 3:\r\r\nempty: \r\n\r\n";
+    assert_eq!(rebuilt(odd), odd);
+    assert_eq!(rebuilt("NATS/1.0 503\r\na:1\nb:\r\n\r\n"), "NATS/1.0\r\na: 1\r\nb: \r\n\r\n");
+    assert_eq!([rebuilt(""), rebuilt("NATS/1.0\r\n\r\n")], ["", ""]);
+    assert_eq!(Headers::default().with_line(b"a\n", Some(b"\nb: 2")).build(), b"NATS/1.0\r\na :  b: 2\r\n\r\n");
 }

@@ -1,4 +1,5 @@
-//! Reads the headers by which a NATS message instructs its stream, for a publish and for a migration's copy.
+//! Stores the headers of a NATS message, and reads those by which it instructs its stream, for a publish and for a
+//! migration's copy.
 //! Invariant: a copied message is never judged again. Its `Nats-Expected-*` headers are kept, and have no effect.
 
 use bytes::Bytes;
@@ -6,7 +7,7 @@ use jiff::SignedDuration;
 use model::stream::{Replaces, StreamLimits, Ttl};
 use wire::kafka::batch::Record;
 
-use super::MESSAGE_TTL;
+use super::{EXCHANGE, MESSAGE_TTL, PROPERTIES, ROUTING_KEY, is_marked};
 
 /// The header by which a stream recognizes a duplicate.
 pub const MESSAGE_ID: &str = "Nats-Msg-Id";
@@ -23,6 +24,23 @@ pub struct Copied {
     pub message_id: Option<Bytes>,
     pub replaces: Replaces,
     pub ttl: Option<Ttl>,
+}
+
+/// The record headers for a block of NATS headers: one for each line, so that a NATS consumer gets the same lines. The
+/// headers `Nats-*` lose their padding, because the gateway and the leader must read the same instructions in them.
+pub fn record_headers(block: &[u8]) -> Vec<(&[u8], Option<&[u8]>)> {
+    let headers = wire::nats::lines(block).map(|(name, value)| {
+        let trimmed = name.trim_ascii();
+        if trimmed.starts_with(b"Nats-") { (trimmed, value.map(<[u8]>::trim_ascii)) } else { (name, value) }
+    });
+    headers.collect()
+}
+
+/// Whether a record of `batch` has the headers of [`record_headers`]. A Kafka client's batch has no mark, a Redis entry
+/// has no key, and an AMQP message begins with its exchange, routing key and properties.
+pub fn is_published(batch: &[u8], record: &Record) -> bool {
+    let is_amqp = record.headers.names().take(3).eq([EXCHANGE, ROUTING_KEY, PROPERTIES]);
+    record.key.is_some() && is_marked(batch) && !is_amqp
 }
 
 /// Reads the headers of a copied message. A header that is invalid, or that the stream does not allow, deletes nothing.
@@ -63,6 +81,12 @@ pub fn ttl(text: &str) -> Result<Option<Ttl>, InvalidTtl> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_instructions_lose_their_padding() {
+        let stored = record_headers(b"NATS/1.0\r\n Nats-Msg-Id :  7 \r\n id :  7 \r\n\r\n");
+        assert_eq!(stored, [(&b"Nats-Msg-Id"[..], Some(&b"7"[..])), (&b" id "[..], Some(&b" 7 "[..]))]);
+    }
 
     #[test]
     fn a_ttl_is_never_or_whole_seconds() {

@@ -388,15 +388,25 @@ impl Headers for Fields<'_> {
     }
 }
 
-pub fn is_requester(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(REQUESTER.as_bytes())
+/// Whether a client may read the line as the header `REQUESTER`. Clients differ in which characters they trim from a
+/// name, and in whether a carriage return ends a line.
+pub fn is_requester(name: &[u8], value: Option<&[u8]>) -> bool {
+    let visible = name.iter().filter(|byte| byte.is_ascii_graphic()).map(u8::to_ascii_lowercase);
+    let hides_line = |text: &[u8]| text.contains(&b'\r') && mentions_requester(text);
+    visible.eq(REQUESTER.as_bytes().iter().map(u8::to_ascii_lowercase))
+        || hides_line(name)
+        || value.is_some_and(hides_line)
+}
+
+fn mentions_requester(text: &[u8]) -> bool {
+    text.windows(REQUESTER.len()).any(|part| part.eq_ignore_ascii_case(REQUESTER.as_bytes()))
 }
 
 pub(super) fn without_requester(headers: &[u8]) -> Cow<'_, [u8]> {
     // Clients differ in where they take a header to begin, so the name counts anywhere in the block.
-    if !headers.windows(REQUESTER.len()).any(is_requester) {
+    if !mentions_requester(headers) {
         return headers.into();
     }
-    let kept = nats::fields(headers).filter(|(name, _)| !is_requester(name));
-    kept.fold(nats::Headers::default(), |block, (name, value)| block.with(name, value)).build().into()
+    let kept = nats::lines(headers).filter(|(name, value)| !is_requester(name, *value));
+    kept.fold(nats::Headers::default(), |block, (name, value)| block.with_line(name, value)).build().into()
 }

@@ -6,13 +6,14 @@ use model::stream::{
     Condition, IdRefusal, KeyEnd, Replaces, StreamLimits, StreamRefusal, Ttl, UnmetCondition, WantedId,
 };
 use model::subject;
-use wire::nats::{self, Message};
+use wire::nats::Message;
 
 use super::session::without_requester;
 use super::{BoundStream, PurgeRequest, SubjectSession};
 use crate::access::{Delete, Permit, Write};
 use crate::delivery::{NewEntry, RangeBound, ReadRange, StreamError, StreamHandle, digest};
 use crate::message::MESSAGE_TTL;
+use crate::message::nats::record_headers;
 
 /// How often a publish reads the log to check what it expects, while other publishes come between.
 const CHECKS_MAX: usize = 16;
@@ -196,7 +197,7 @@ impl SubjectSession {
             self.subjects.image.borrow().subject_stream(stream.queue()).map(|it| it.limits).unwrap_or_default();
         let raised = raised_ttl_ms(condition.ttl, &limits).map(|ms| (Ttl::Ms(ms), (ms / 1_000).to_string()));
         let block = without_requester(message.headers);
-        let mut headers: Vec<_> = nats::fields(&block).map(|(name, value)| (name, Some(value))).collect();
+        let mut headers = record_headers(&block);
         if let Some((ttl, seconds)) = &raised {
             condition.ttl = Some(*ttl);
             headers.retain(|(name, _)| *name != MESSAGE_TTL);

@@ -100,7 +100,7 @@ impl Nats<'_> {
         // The source has already checked the publisher's conditions.
         let is_condition = |name: &[u8]| name.starts_with(b"Nats-Expected-") || name.starts_with(b"Nats-Batch-");
         for header in record.headers.filter(|header| !is_condition(&header.key)) {
-            headers = headers.with(header.key, header.value.unwrap_or_default());
+            headers = headers.with_line(&header.key, header.value.as_deref());
         }
 
         let subject = str::from_utf8(record.key.as_deref().unwrap_or_default())?;

@@ -6,12 +6,13 @@ use std::ops::Range;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use node_core::message::nats::record_headers;
 use node_core::message::{ENVELOPE, marked};
 use serde::Deserialize;
 use serde_json::json;
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
-use wire::nats::{Message, fields};
+use wire::nats::Message;
 
 use super::api::{NO_MESSAGE, decode, optional};
 use super::client::Client;
@@ -39,11 +40,20 @@ struct Stored {
     data: String,
 }
 
-/// How Flotilla shows a subject or a header name that NATS clients may be unable to parse. All text is base64.
+/// How Flotilla shows a message with a subject or a header that it sends to no client. All text is base64.
 #[derive(Deserialize)]
 struct Envelope {
     key: String,
-    headers: Vec<(String, String)>,
+    headers: Vec<(String, Option<String>)>,
+}
+
+impl Envelope {
+    /// Returns `None` for the envelope of another message, which a publisher has forwarded.
+    fn of(text: &[u8], subject: &str) -> Option<Self> {
+        let envelope: Self = serde_json::from_slice(text).ok()?;
+        // A message whose key is not a valid subject has the subject `STREAM.kafka`.
+        (envelope.key == BASE64.encode(subject) || subject.ends_with(".kafka")).then_some(envelope)
+    }
 }
 
 impl Stored {
@@ -51,20 +61,23 @@ impl Stored {
     fn to_batch(&self, side: Side) -> Result<Batch> {
         let mut subject = self.subject.clone().into_bytes();
         let block = BASE64.decode(&self.hdrs)?;
-        let mut headers: Vec<_> = fields(&block).map(|(name, value)| (name.to_vec(), value.to_vec())).collect();
-        if let Some((_, text)) = headers.pop_if(|(name, _)| side == Side::Flotilla && name == ENVELOPE) {
-            let envelope: Envelope = serde_json::from_slice(&text)?;
+        let mut decoded: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
+        let mut headers = record_headers(&block);
+        if side == Side::Flotilla
+            && let Some(&(name, Some(text))) = headers.last()
+            && name == ENVELOPE
+            && let Some(envelope) = Envelope::of(text, &self.subject)
+        {
             subject = BASE64.decode(envelope.key)?;
-            headers.clear();
             for (name, value) in envelope.headers {
-                headers.push((BASE64.decode(name)?, BASE64.decode(value)?));
+                decoded.push((BASE64.decode(name)?, value.map(|value| BASE64.decode(value)).transpose()?));
             }
+            headers = decoded.iter().map(|(name, value)| (&name[..], value.as_deref())).collect();
         }
 
         // Flotilla rounds the times of messages up, as it does with the start times of consumers.
         let time: jiff::Timestamp = self.time.parse()?;
         let time_ms = time.as_millisecond() + i64::from(time.subsec_nanosecond() % 1_000_000 > 0);
-        let headers: Vec<_> = headers.iter().map(|(name, value)| (&name[..], Some(&value[..]))).collect();
         let mut builder = marked(BatchBuilder::new(Compression::None));
         builder.push_with_headers(time_ms, Some(&subject), Some(&BASE64.decode(&self.data)?), &headers);
         let batch = Batch::take(&mut builder.build()?)?;
@@ -184,4 +197,25 @@ fn gaps_in(chunk: &Chunk, from: i64) -> Vec<Range<i64>> {
         next = offset + 1;
     }
     gaps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_sides_read_odd_headers_and_a_forwarded_envelope_alike() {
+        for last in ["body", r#"{"key":"b3RoZXI=","headers":[]}"#] {
+            let block = format!("NATS/1.0\r\ntwo words:  c \r\nno colon\r\nflotilla.envelope: {last}\r\n\r\n");
+            let time = "2026-01-01T00:00:00Z".to_owned();
+            let stored =
+                Stored { subject: "a".to_owned(), seq: 1, time, hdrs: BASE64.encode(block), data: String::new() };
+            let [original, copy] = [Side::Source, Side::Flotilla].map(|side| stored.to_batch(side).unwrap());
+            assert_eq!(original.body(), copy.body());
+
+            let record = copy.records(1 << 20).unwrap().next().unwrap().unwrap();
+            let values: Vec<_> = record.headers.map(|header| header.value).collect();
+            assert_eq!(values, [Some(" c ".into()), None, Some(last.into())]);
+        }
+    }
 }

@@ -17,10 +17,7 @@ use crate::delivery::PublishOptions;
 use crate::delivery::records::Visibility;
 use crate::delivery::served_log::{CURSOR, ServedLog};
 use crate::log_limit::LogLimit;
-use crate::message::{is_marked, marked, record};
-
-/// The prefix of the headers that describe a dead letter's origin and cause (KIP-1191).
-const PREFIX: &str = "__dlq.errors.";
+use crate::message::{DEAD_LETTER_PREFIX, is_marked, marked, record};
 
 struct CursorOutbox<'a> {
     log: &'a ServedLog,
@@ -155,11 +152,11 @@ impl Outbox for CursorOutbox<'_> {
             ("message", Some(cause.to_owned())),
         ];
         let own: Vec<_> =
-            own.into_iter().filter_map(|(name, value)| Some((format!("{PREFIX}{name}"), value?))).collect();
+            own.into_iter().filter_map(|(name, value)| Some((format!("{DEAD_LETTER_PREFIX}{name}"), value?))).collect();
 
         // A share group's dead letter contains the original key, value and headers only if the group is configured so.
         let is_copy = self.cursor(|cursor| cursor.share().is_none_or(|share| share.letters_have_value))?;
-        let kept = record.headers.filter(|header| is_copy && !header.key.starts_with(PREFIX.as_bytes()));
+        let kept = record.headers.filter(|header| is_copy && !header.key.starts_with(DEAD_LETTER_PREFIX.as_bytes()));
         let kept: Vec<_> = kept.collect();
         let mut headers: Vec<_> = kept.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
         headers.extend(own.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))));
