@@ -171,6 +171,15 @@ pub fn is_marked(batch: &[u8]) -> bool {
     })
 }
 
+/// Removes the mark from a Kafka client's batch. NATS and AMQP consumers get the headers of a marked batch without
+/// conversion, so a forged mark could break their connections.
+pub fn unmarked(mut batch: Bytes) -> Result<Bytes, BatchError> {
+    if !is_marked(&batch) {
+        return Ok(batch);
+    }
+    Ok(Batch::take(&mut batch)?.without_sequence().bytes().clone())
+}
+
 /// Removes every `user_id` other than `user` from the AMQP properties in a batch's records, so that a producer cannot
 /// pose as another user. If a record repeats the properties header, all copies are checked, since a reader might use
 /// any of them.

@@ -202,8 +202,17 @@ impl Batch {
         self.with_times(self.header.attributes & !header::TRANSACTIONAL, self.header.max_timestamp)
     }
 
+    /// A copy with the epoch and the sequence of a batch that has no producer id, and with a new CRC.
+    #[must_use]
+    pub fn without_sequence(&self) -> Self {
+        self.with_header(BatchHeader { producer_epoch: -1, base_sequence: -1, ..self.header })
+    }
+
     fn with_times(&self, attributes: i16, max_timestamp: i64) -> Self {
-        let mut header = BatchHeader { attributes, max_timestamp, ..self.header };
+        self.with_header(BatchHeader { attributes, max_timestamp, ..self.header })
+    }
+
+    fn with_header(&self, mut header: BatchHeader) -> Self {
         let body = &self.bytes[HEADER_BYTES..];
         header.crc = header.crc_with(body);
         Self { header, bytes: joined(&header, body) }

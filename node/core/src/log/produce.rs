@@ -16,7 +16,7 @@ use super::rules::Rules;
 use super::{AppendRequest, Log};
 use crate::access::{Caller, Permit, Write};
 use crate::base::{AskError, Error, PartitionRef};
-use crate::message::BATCH_BYTES_MAX;
+use crate::message::{BATCH_BYTES_MAX, unmarked};
 use crate::rpc::requests::{Append, Request};
 
 /// A single record travels to its leader in a question between nodes, which has at most 64 KiB.
@@ -86,6 +86,7 @@ impl Log {
 
         let rules = self.0.rules.rules(image, &topic, self.node_id());
         let batch = admission.check(records, rules, self.0.access.only_user_id(writer))?;
+        let batch = unmarked(batch).map_err(InvalidBatch::Format)?;
         if BatchHeader::parse(&batch).is_ok_and(|header| header.is_transactional()) {
             image.check_transactional(&topic).map_err(InvalidBatch::Kind)?;
         }
