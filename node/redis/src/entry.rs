@@ -95,6 +95,9 @@ impl Entries {
 
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom;
     use wire::compression::Compression;
     use wire::kafka::batch::BatchBuilder;
 
@@ -126,6 +129,21 @@ mod tests {
             let parts = to_parts(&words, value_field);
             assert_eq!(parts.value, value.map(str::as_bytes), "{line}");
             assert_eq!(fields(None, &parts), line);
+        }
+    }
+
+    #[test]
+    fn random_fields_come_back_as_they_were_added() {
+        let words = b"|a|A|a b|\r\n|\xff|\0\0|value|key|payload|redis.value|amqp.bcc|amqp.properties|flotilla.envelope";
+        let words: Vec<Bytes> = words.split(|byte| *byte == b'|').map(Bytes::copy_from_slice).collect();
+        let mut random = StdRng::seed_from_u64(1);
+        for round in 0..2_000 {
+            let count = 2 * (1 + round % 4);
+            let added: Vec<Bytes> = (0..count).map(|_| words.choose(&mut random).unwrap().clone()).collect();
+            let line: Vec<_> = added.iter().map(|word| word.escape_ascii().to_string()).collect();
+            for value_field in ["", "payload", "flotilla.envelope"] {
+                assert_eq!(fields(None, &to_parts(&added, value_field)), line.join(" "), "{value_field}");
+            }
         }
     }
 
