@@ -126,11 +126,14 @@ async fn live(
         }
         Err(_elapsed) => return End::Dropped("the handshake timed out".to_owned()),
     };
-    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library } = agreed;
+    let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, enforces_frame_max } =
+        agreed;
     let access = &shared.rooms.access;
     let _visit = access.visit(&caller);
+    let session =
+        Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, is_library, enforces_frame_max);
     let connection = Connection {
-        session: Arc::new(Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, is_library)),
+        session: Arc::new(session),
         registered,
         input,
         channels: BTreeMap::new(),

@@ -51,6 +51,7 @@ pub struct Agreed {
     pub blocks_notified: bool,
     /// The client has the capability `flotilla.nack_full`.
     pub is_library: bool,
+    pub enforces_frame_max: bool,
 }
 
 pub struct Handshake<'a, R> {
@@ -79,6 +80,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let cancels_notified = capable("consumer_cancel_notify");
         let blocks_notified = capable("connection.blocked");
         let is_library = capable("flotilla.nack_full");
+        let enforces_frame_max = enforces_frame_max(&start_ok.client_properties);
         let tune = connection::Tune { channel_max: CHANNEL_MAX, frame_max: FRAME_MAX, heartbeat: HEARTBEAT };
         self.output.put_method(0, tune);
         let connection::Method::TuneOk(tune_ok) = self.method().await? else { return Err(out_of_order("tune-ok")) };
@@ -102,7 +104,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         self.registered.set_properties(self_description(&start_ok.client_properties));
         self.registered.note_login(&caller, &vhost).map_err(|reached| failure!(NotAllowed, "{reached}").of(OPEN))?;
         self.output.put_method(0, connection::OpenOk {});
-        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library })
+        Ok(Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, enforces_frame_max })
     }
 
     /// The next frame. On a port that accepts tokens, an oversized frame is a failed login, because only
@@ -218,9 +220,39 @@ fn self_description(client_properties: &Table) -> BTreeMap<String, String> {
     ["product", "version", "platform", "connection_name"].iter().filter_map(said).collect()
 }
 
+/// Whether the client is known to close its connection at a frame above `frame_max`: amqp091-go, the Java client, lapin
+/// or rabbitmq-c. RabbitMQ sends such a frame for large properties, and the message then blocks its queue.
+fn enforces_frame_max(client_properties: &Table) -> bool {
+    let is = |name: &str, text: &str| client_properties.get(name) == Some(Value::text(text));
+    // amqp091-go sends only its capabilities if the application sets properties of its own.
+    let is_unnamed_go = client_properties.get("product").is_none() && is_capable(client_properties, "basic.nack");
+    let is_go = is("platform", "golang") || is_unnamed_go;
+    is_go || is("platform", "Java") || is("product", "lapin") || is("product", "rabbitmq-c")
+}
+
 fn is_capable(client_properties: &Table, name: &str) -> bool {
     match client_properties.get("capabilities") {
         Some(Value::Table(capabilities)) => capabilities.get(name) == Some(Value::Bool(true)),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strict_clients_are_known_by_their_properties() {
+        let capabilities = TableBuilder::default().put("basic.nack", &Value::Bool(true)).build().expect("flat");
+        let is_strict = |texts: &[(&str, &str)]| {
+            let table = TableBuilder::default().put("capabilities", &Value::Table(capabilities.clone()));
+            let table = texts.iter().fold(table, |table, (name, text)| table.put(name, &Value::text(text)));
+            enforces_frame_max(&table.build().expect("two deep"))
+        };
+        assert!(is_strict(&[("product", "AMQP 0.9.1 Client"), ("platform", "golang")]));
+        assert!(is_strict(&[("connection_name", "billing")]));
+        assert!(is_strict(&[("product", "RabbitMQ"), ("platform", "Java")]));
+        assert!(is_strict(&[("product", "lapin")]) && is_strict(&[("product", "rabbitmq-c")]));
+        assert!(!is_strict(&[("product", "Pika Python Client Library"), ("platform", "Python 3.11.2")]));
     }
 }

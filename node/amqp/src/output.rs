@@ -70,7 +70,8 @@ impl Output {
     }
 
     /// Queues a method with its content. Properties cannot be split, so they go in one frame of any length: those of a
-    /// delivery are fitted to the client, and those of a return have come in one. Returns the bytes of all frames.
+    /// delivery obey `Session::frame_limit`, and those of a return have come in one. Returns the bytes of all
+    /// frames.
     pub fn put_content(&self, channel: u16, method: impl Into<Method>, content: &Content<'_>) -> usize {
         let method = method.into();
         let max = self.frame_bytes_max();

@@ -9,6 +9,8 @@ use model::controller::security::Resource;
 use model::controller::topology::{Owner, Queue};
 use node_core::access::{Action, Caller, Forbidden, Guarded, Permit, Throttle};
 use node_core::delivery::Acknowledgers;
+use node_core::message::envelope::FrameLimit;
+use node_core::message::is_marked;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -30,6 +32,8 @@ pub struct Session {
     /// The client is Flotilla's library. It wants the bit `requeue` set in the nack of a message whose only queue is
     /// full, reads properties of any length, and counts attempts by `x-delivery-count` in every queue.
     pub is_library: bool,
+    /// The client closes its connection at a frame above `frame_max`.
+    enforces_frame_max: bool,
     /// The owner that marks this connection's exclusive queues.
     pub owner: Owner,
     exclusive: Mutex<BTreeMap<TopicId, Arc<Queue>>>,
@@ -45,6 +49,7 @@ impl Session {
         vhost: String,
         cancels_notified: bool,
         is_library: bool,
+        enforces_frame_max: bool,
     ) -> Self {
         let owner = shared.rooms.queues.owner(shared.next_connection());
         let throttle = shared.rooms.access.throttle_of(&caller);
@@ -57,6 +62,7 @@ impl Session {
             vhost: vhost.into(),
             cancels_notified,
             is_library,
+            enforces_frame_max,
             owner,
             exclusive: Mutex::default(),
             taken_for_queues: Mutex::default(),
@@ -67,9 +73,13 @@ impl Session {
         &self.shared.rooms
     }
 
-    /// The longest frame of properties that the client reads.
-    pub fn header_frame_bytes_max(&self) -> usize {
-        if self.is_library { usize::MAX } else { self.output.frame_bytes_max() }
+    /// The limit for the properties of a message of `batch`.
+    pub fn frame_limit(&self, batch: &[u8]) -> FrameLimit {
+        if self.is_library {
+            return FrameLimit::NONE;
+        }
+        let exempts_published = !self.enforces_frame_max && is_marked(batch);
+        FrameLimit { bytes_max: self.output.frame_bytes_max(), exempts_published }
     }
 
     pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, Forbidden> {

@@ -18,13 +18,13 @@ pub mod view;
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use wire::amqp::{Properties, RawProperties, ShortStr, Table, Value};
+use wire::amqp::{Properties, RawProperties, ShortStr, Table, Value, frame};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, BatchError, BatchHeader, Header, Headers, NO_PRODUCER, Record};
 
 pub use deaths::Death;
 pub use headers::tabulate;
-use headers::{AmqpHeaders, Role, as_headers};
+use headers::{AmqpHeaders, Role, as_headers, repeats_name};
 
 /// The record header that holds the exchange to which a message was published.
 pub const EXCHANGE: &[u8] = b"amqp.exchange";
@@ -44,6 +44,12 @@ pub const MESSAGE_TTL: &[u8] = b"Nats-TTL";
 const NEW_DEATHS: &[u8] = b"amqp.new-deaths";
 /// The record header that holds one routing key of the AMQP header `BCC`. It is repeated for each key.
 const BLIND_KEY: &[u8] = b"amqp.bcc";
+/// The record header that stores `Content::is_converted`.
+const CONVERTED: &[u8] = b"amqp.converted";
+/// The record header that stores `Content::ignores_cc`.
+const IGNORES_CC: &[u8] = b"amqp.ignores-cc";
+/// The value of a record header that stores a flag.
+const TRUE: &[u8] = b"true";
 /// The prefix of Flotilla's record headers. An application header with this prefix is kept only in the properties.
 pub const RESERVED: &[u8] = b"amqp.";
 /// The prefix of the headers that describe the origin and the cause of a named cursor's dead letter (KIP-1191).
@@ -76,6 +82,10 @@ pub struct Content {
     /// The record headers that an AMQP header table cannot hold, which are preserved when the message is copied. Empty
     /// for a message from an AMQP publisher.
     pub other_headers: Headers,
+    /// The message is not as an AMQP client has published it, so its properties must fit into every consumer's frames.
+    pub is_converted: bool,
+    /// A dead-letter routing key has replaced the keys of the `CC` header, which stays in the message.
+    pub ignores_cc: bool,
 }
 
 impl Content {
@@ -93,28 +103,44 @@ impl Content {
         let new_deaths = self.new_deaths.map(|new| new.to_string());
         headers.extend(new_deaths.as_ref().map(|new| (NEW_DEATHS, Some(new.as_bytes()))));
         headers.extend(self.blind_keys.iter().map(|key| (BLIND_KEY, Some(&**key))));
+        if self.ignores_cc {
+            headers.push((IGNORES_CC, Some(TRUE)));
+        }
+        if self.is_converted && self.key.is_none() && self.may_need_envelope() {
+            headers.push((CONVERTED, Some(TRUE)));
+        }
         headers.extend(application.iter().map(|header| (&header.key[..], header.value.as_deref())));
         let mut batch = marked(BatchBuilder::new(Compression::None));
         batch.push_with_headers(timestamp_ms, self.key.as_deref(), Some(&self.body), &headers);
         batch.build()
     }
 
+    /// Whether a consumer may depend on `is_converted`. Half of the smallest frame is left for later deaths.
+    fn may_need_envelope(&self) -> bool {
+        self.properties.as_bytes().len() > frame::FRAME_MIN_BYTES / 2 || repeats_name(&self.properties)
+    }
+
     /// Decodes the message at `offset` of `batch`. Returns `None` if the record is compacted away or unreadable. A
     /// record without a routing key, such as a Kafka client's, gets `queue` as its routing key.
     pub fn from_batch(batch: &Bytes, offset: i64, queue: &str) -> Option<Self> {
-        Some(Self::from_record(record(batch, offset)?, queue))
+        Some(Self::from_stored(batch, record(batch, offset)?, queue))
+    }
+
+    /// Converts a record of `batch`. Only the batch shows whether a Kafka client has written the headers `amqp.*`.
+    pub fn from_stored(batch: &[u8], record: Record, queue: &str) -> Self {
+        let content = Self::from_record(record, queue);
+        Self { is_converted: content.is_converted || !is_marked(batch), ..content }
     }
 
     pub fn from_record(record: Record, queue: &str) -> Self {
         Self::with_origin(record, queue).0
     }
 
-    /// Converts a record to a message. The flag is true if the record is exactly what an AMQP client published: it has
-    /// no key or extra headers, and has not been dead-lettered.
+    /// Converts a record to a message. The flag is true if the message has been dead-lettered.
     fn with_origin(record: Record, queue: &str) -> (Self, bool) {
         let mut amqp = AmqpHeaders::default();
         let extra = record.headers.clone().filter(|header| amqp.read(header) == Role::Extra).count();
-        let is_published = amqp.properties.is_some() && extra == 0 && record.key.is_none() && !amqp.has_died;
+        let is_amqp = amqp.properties.is_some() && extra == 0 && record.key.is_none() && record.value.is_some();
 
         // The key needs no header of its own if the consumer sees it elsewhere. A NATS subject is both the key and the
         // routing key, and appears in `x-death` once dead-lettering has replaced the routing key.
@@ -133,12 +159,14 @@ impl Content {
             exchange: amqp.exchange.unwrap_or_default(),
             routing_key: amqp.routing_key.unwrap_or_else(|| ShortStr::shortened(queue)),
             new_deaths: amqp.new_deaths,
+            is_converted: amqp.is_converted || !is_amqp,
+            ignores_cc: amqp.ignores_cc,
             properties,
             other_headers,
             key: record.key,
             body: record.value.unwrap_or_default(),
         };
-        (content, is_published)
+        (content, amqp.has_died)
     }
 
     /// Returns all keys by which the message is routed: its routing key, and the keys in its `CC` and `BCC` headers.
@@ -150,7 +178,9 @@ impl Content {
 
     fn visible_keys(&self) -> Vec<ShortStr> {
         let mut keys = vec![self.routing_key.clone()];
-        keys.extend(keys_in(&self.properties.read(), "CC"));
+        if !self.ignores_cc {
+            keys.extend(keys_in(&self.properties.read(), "CC"));
+        }
         keys
     }
 }

@@ -39,6 +39,8 @@ pub fn message(text: &str) -> Message {
         new_deaths: None,
         blind_keys: Vec::new(),
         other_headers: Default::default(),
+        is_converted: false,
+        ignores_cc: false,
     };
     let batch = content.to_batch(1).expect("a small message");
     Message { batch, options: PublishOptions::default(), unconfirmed: false }

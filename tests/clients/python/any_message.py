@@ -27,7 +27,8 @@ SEED = int(os.environ.get("FLOTILLA_SEED", "1"))
 PATIENCE_S = 60
 FRAME_MIN, FRAME_MAX, MIB = 4096, 131_072, 1 << 20
 ENVELOPE, PROPERTIES = b"flotilla.envelope", b"amqp.properties"
-ADDED = re.compile(rb"amqp\.(exchange|routing-key)|kafka\.key|redis\.value|x-.*|Nats-.*")
+ADDED = re.compile(rb"amqp\.(exchange|routing-key|converted)|kafka\.key|redis\.value|x-.*|Nats-.*")
+OWN = re.compile(rb"x-(stream-offset|delivery-count|death|(first|last)-death-(queue|reason|exchange))")
 
 
 @dataclass(frozen=True)
@@ -91,16 +92,19 @@ def table_of(properties):
     return [(as_bytes(name), as_bytes(value)) for name, value in (properties.headers or {}).items()]
 
 
-def channel(frame_max=FRAME_MAX):
-    """Fails at a frame above `frame_max`, as strict clients do."""
+def channel(frame_max=FRAME_MAX, is_strict=True):
+    """A strict channel passes for amqp091-go's, and like that client fails at a frame above `frame_max`."""
     parameters = pika.URLParameters(os.environ["FLOTILLA_AMQP"].split(",")[0])
     parameters.frame_max, parameters.heartbeat = frame_max, 0
+    parameters.client_properties = {"platform": "golang"} if is_strict else None
     connection = pika.BlockingConnection(parameters)
     read = connection._impl._read_frame
 
     def read_strictly():
         size, frame = read()
-        assert size <= frame_max, f"a frame of {size} bytes"
+        assert size <= frame_max or not is_strict, f"a frame of {size} bytes"
+        if isinstance(frame, pika.frame.Header):
+            frame.properties.is_oversized = size > frame_max
         return size, frame
 
     connection._impl._read_frame = read_strictly
@@ -327,14 +331,17 @@ def application_headers(headers):
     return headers
 
 
-def loss(sent, got):
-    """What the reader lacks, if anything."""
+def loss(sent, got, is_original=False):
+    """What the reader lacks, if anything. `is_original` is false for a dead letter."""
     wanted, shown = application_headers(sent.headers), got.headers
     has_envelope = opened(got) is not None
     if ENVELOPE in dict(shown) and not has_envelope and got.door not in ("kafka", sent.door):
         is_entry = sent.key is None and (sent.body is None or b"redis.value" in dict(wanted))
         if not (got.door == "redis" and is_entry):
             return "a writer's header passes for an envelope"
+    is_same = (got.key, got.headers, got.body) == (sent.key, sent.headers, sent.body)
+    if is_original and sent.door == got.door == "kafka" and not is_same:
+        return "the exact record"
     if has_envelope and sent.is_ordinary:
         return "an ordinary message has an envelope"
 
@@ -371,11 +378,28 @@ def loss(sent, got):
 
 def check(read, log, written):
     got = list(read(log, len(written)))
-    losses = [f"{lost} of {sent.door} {sent!r:.170}" for sent, one in zip(written, got) if (lost := loss(sent, one))]
+    each = [(sent, loss(sent, one, not log.startswith("dead"))) for sent, one in zip(written, got)]
+    losses = [f"{lost} of {sent.door} {sent!r:.170}" for sent, lost in each if lost]
     for lost in losses:
         print(f"{read.__name__} lacks {lost}")
     expect("messages, and losses", (len(got), losses), (len(written), []))
     return len(got)
+
+
+def check_lenient(log, written, **arguments):
+    """As from RabbitMQ, an AMQP message arrives unchanged in a frame of any size. No other exceeds `frame_max`."""
+    reader = channel(FRAME_MIN, is_strict=False)
+    reader.basic_qos(prefetch_count=len(written))
+    deliveries = reader.consume(log, arguments=arguments, inactivity_timeout=PATIENCE_S)
+    for sent, (method, properties, body) in zip(written, deliveries):
+        got = of_amqp(method, properties, body)
+        if sent.door == "amqp":
+            headers = [(name, value) for name, value in got.headers if not OWN.fullmatch(name)]
+            expect("headers and body", (headers, body), (sent.headers, sent.body))
+        else:
+            expect(f"excess and loss of {sent!r:.170}", (properties.is_oversized, loss(sent, got)), (False, None))
+    reader.connection.close()
+    return len(written)
 
 
 def main():
@@ -391,6 +415,8 @@ def main():
         report.check(f"stream-{read.__name__}", lambda: check(read, stream, in_stream))
     for read in (read_kafka, read_range, read_pull, read_and_reject):
         report.check(f"queue-{read.__name__}", lambda: check(read, queue, in_queue))
+    report.check("stream-lenient", lambda: check_lenient(stream, in_stream, **{"x-stream-offset": "first"}))
+    report.check("dead-lenient", lambda: check_lenient(dead, in_queue))
     for read in (read_kafka, read_consume):
         report.check(f"dead-{read.__name__}", lambda: check(read, dead, in_queue))
     RUN(NATS.close())

@@ -272,7 +272,7 @@ pub(super) fn readable(message: &Delivered, queue: &Queue, session: &Session) ->
     } else {
         None
     };
-    Some(envelope::for_amqp(&record, &queue.name, own, session.header_frame_bytes_max()))
+    Some(envelope::for_amqp(&record, &queue.name, own, session.frame_limit(&message.record)))
 }
 
 /// Whether a queue tells its consumers how often a message has failed. RabbitMQ does that only in quorum queues, and

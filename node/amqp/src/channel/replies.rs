@@ -63,7 +63,7 @@ impl Channel {
     pub(super) fn deliver_reply(&mut self, reply: &Reply) {
         let Some(replies) = &self.replies else { return };
         let Some(record) = record(&reply.batch, 0) else { return };
-        let content = envelope::for_amqp(&record, PSEUDO_QUEUE, None, self.session.header_frame_bytes_max());
+        let content = envelope::for_amqp(&record, PSEUDO_QUEUE, None, self.session.frame_limit(&reply.batch));
         let consumer_tag = replies.tag.clone();
         let delivery_tag = self.unacked.next_tag();
         let Content { exchange, routing_key, properties, body, .. } = content;

@@ -46,11 +46,8 @@ impl Content {
         let expiration = properties.expiration.take();
         let (deaths, known) = self.with_death(&headers, death, expiration.as_ref());
         let new_deaths = self.new_deaths.map(|new| if known.is_some_and(|at| at < new) { new } else { new + 1 });
-        let changed = deaths.and_then(|deaths| {
-            // A dead-letter routing key replaces the keys in CC too.
-            let kept = headers.iter().filter(|(name, _)| routing_key.is_none() || **name != *b"CC");
-            noted(kept, &headers, &deaths, death, &self.exchange)
-        });
+        let changed = deaths.and_then(|deaths| noted(&headers, &deaths, death, &self.exchange));
+        let ignores_cc = self.ignores_cc || (routing_key.is_some() && headers.get("CC").is_some());
         // If the new headers exceed the limits of a table, the old ones stay.
         properties.headers = Some(changed.unwrap_or(headers));
         Self {
@@ -62,6 +59,8 @@ impl Content {
             new_deaths,
             blind_keys: if routing_key.is_some() { Vec::new() } else { self.blind_keys.clone() },
             other_headers: self.other_headers.clone(),
+            is_converted: self.is_converted,
+            ignores_cc,
         }
     }
 
@@ -162,28 +161,21 @@ fn has(entry: &Table, name: &str, text: &str) -> bool {
 }
 
 /// Builds the headers with `x-death` and the companion headers for the first and the last death.
-fn noted(
-    kept: impl Iterator<Item = (ShortStr, Value)>,
-    before: &Table,
-    deaths: &Array,
-    death: &Death<'_>,
-    exchange: &ShortStr,
-) -> Option<Table> {
-    let mut changed = TableBuilder::default();
-    for (name, value) in kept {
-        if *name != *DEATHS.as_bytes() && !name.starts_with(b"x-last-death-") {
-            changed = changed.put(&*name, &value);
-        }
-    }
-    changed = changed.put(DEATHS, &Value::Array(deaths.clone()));
+fn noted(before: &Table, deaths: &Array, death: &Death<'_>, exchange: &ShortStr) -> Option<Table> {
+    let mut added = TableBuilder::default().put(DEATHS, &Value::Array(deaths.clone()));
     let is_first = before.get("x-first-death-queue").is_none();
     for moment in ["last", "first"].into_iter().filter(|moment| *moment == "last" || is_first) {
-        changed = changed
+        added = added
             .put(format!("x-{moment}-death-queue"), &Value::text(death.queue))
             .put(format!("x-{moment}-death-reason"), &Value::text(death.reason()))
             .put(format!("x-{moment}-death-exchange"), &Value::Str(exchange.as_bytes().clone()));
     }
-    changed.build().ok()
+    let added = added.build().ok()?;
+
+    let replaced: Vec<ShortStr> = added.iter().map(|(name, _)| name).collect();
+    let kept = before.iter().filter(|(name, _)| !replaced.contains(name));
+    let kept = kept.fold(TableBuilder::default(), |table, (name, value)| table.put(&*name, &value));
+    kept.put_all(&added).build().ok()
 }
 
 #[cfg(test)]
@@ -313,11 +305,25 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_with_a_key_of_its_own_forgets_copies() {
+    fn a_death_replaces_only_the_headers_that_it_sets() {
+        let sent = ["x-last-death-note", "x-first-death-reason"];
+        let headers = sent.iter().fold(TableBuilder::default(), |table, name| table.put(name, &Value::text("mine")));
+        let dead = after(&with_headers(headers), &[("work", Reason::Rejected)]);
+        let headers = dead.properties.read().headers.expect("headers");
+        assert_eq!(sent.map(|name| headers.get(name)), ["mine", "rejected"].map(|text| Some(Value::text(text))));
+    }
+
+    #[test]
+    fn a_letter_with_a_key_of_its_own_keeps_the_header_cc_but_not_its_routes() {
         let copies = Value::Array(Array::new(&[Value::text("copy")]).expect("flat"));
         let message = with_headers(TableBuilder::default().put("CC", &copies));
         let death = Death { queue: "work", reason: Reason::Rejected, at_ms: NOW_MS };
         assert_eq!(message.dead(&death, "dlx", None).routing_keys(), ["eu.new", "copy"].map(ShortStr::shortened));
-        assert_eq!(message.dead(&death, "dlx", Some("dead")).routing_keys(), ["dead"].map(ShortStr::shortened));
+
+        let stored = message.dead(&death, "dlx", Some("dead")).to_batch(NOW_MS).expect("small");
+        let letter = Content::from_batch(&stored, 0, "q").expect("a message");
+        assert_eq!(letter.properties.read().headers.expect("headers").get("CC"), Some(copies));
+        assert_eq!(letter.routing_keys(), ["dead"].map(ShortStr::shortened));
+        assert_eq!(letter.dead(&death, "dlx", None).routing_keys(), ["dead"].map(ShortStr::shortened));
     }
 }

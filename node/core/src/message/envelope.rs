@@ -18,6 +18,18 @@ const HEADER_FRAME_BYTES: usize = frame::OVERHEAD_BYTES + 12;
 /// Enough for a table's length, the entry `IN_BODY` and a delivery's own entry.
 const SPARE_BYTES: usize = 128;
 
+/// The size of the frame that an AMQP consumer accepts for the properties of a message.
+#[derive(Clone, Copy, Debug)]
+pub struct FrameLimit {
+    pub bytes_max: usize,
+    /// The properties of an AMQP publisher's message may exceed the limit, as they do in RabbitMQ.
+    pub exempts_published: bool,
+}
+
+impl FrameLimit {
+    pub const NONE: Self = Self { bytes_max: usize::MAX, exempts_published: false };
+}
+
 /// `{"key":KEY,"headers":[[NAME,VALUE],...]}`, each in base64 or null.
 pub fn text(record: &Record) -> String {
     let mut text = String::from(r#"{"key":"#);
@@ -120,20 +132,21 @@ pub fn for_kafka(stored: &Bytes) -> Option<Bytes> {
     served.build().ok()
 }
 
-/// A record as an AMQP client gets it, whose frames hold `frame_bytes_max`. `own` is a header of this delivery, in
-/// place of the publisher's of that name.
-pub fn for_amqp(record: &Record, queue: &str, own: Option<(&str, i64)>, frame_bytes_max: usize) -> Content {
-    let room = frame_bytes_max.saturating_sub(HEADER_FRAME_BYTES);
+/// A record as an AMQP client gets it. `own` is a header of this delivery, in place of the publisher's of that name.
+pub fn for_amqp(record: &Record, queue: &str, own: Option<(&str, i64)>, limit: FrameLimit) -> Content {
+    let room = limit.bytes_max.saturating_sub(HEADER_FRAME_BYTES);
     let fits = |properties: &RawProperties| properties.as_bytes().len() <= room;
     let with_own = |properties: RawProperties| match own {
         Some((name, number)) => with_header(&properties, name.as_bytes(), &Value::I64(number)),
         None => properties,
     };
 
-    let (mut content, is_published) = Content::with_origin(record.clone(), queue);
+    let (mut content, has_died) = Content::with_origin(record.clone(), queue);
     content.properties = with_own(content.properties);
-    let is_whole = content.other_headers.is_empty() && (is_published || !repeats_name(&content.properties));
-    if is_whole && fits(&content.properties) {
+    let may_be_converted = content.is_converted || (has_died && looks_converted(&content.properties));
+    let is_whole = content.other_headers.is_empty() && !(may_be_converted && repeats_name(&content.properties));
+    let is_exempt = limit.exempts_published && !content.is_converted;
+    if is_whole && (is_exempt || fits(&content.properties)) {
         return content;
     }
 
@@ -148,6 +161,12 @@ pub fn for_amqp(record: &Record, queue: &str, own: Option<(&str, i64)>, frame_by
     let properties = with_own(with_header(&thinned(&content.properties, room), ENVELOPE, &Value::text(IN_BODY)));
     let body = [&envelope[..], &b"\n"[..], &content.body[..]].concat().into();
     Content { properties, body, ..content }
+}
+
+/// Whether a dead letter has the properties of a converted record. Releases up to 0.4.0 store no header `CONVERTED`.
+fn looks_converted(properties: &RawProperties) -> bool {
+    let properties = properties.read();
+    properties.timestamp.is_some() && properties.delivery_mode.is_none()
 }
 
 /// Sets a header, in place of those of that name.
@@ -178,15 +197,99 @@ fn thinned(properties: &RawProperties, room: usize) -> RawProperties {
 
 #[cfg(test)]
 mod tests {
+    use model::cursor::ackset::Reason;
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom;
+    use wire::amqp::Array;
+
     use super::super::tests::{NOW_MS, record_of, record_with, with_headers};
+    use super::super::{CONVERTED, Death};
     use super::*;
+
+    const STRICT: FrameLimit = FrameLimit { bytes_max: frame::FRAME_MIN_BYTES, exempts_published: false };
+    const LENIENT: FrameLimit = FrameLimit { exempts_published: true, ..STRICT };
+    const DEATH: Death<'static> = Death { queue: "q", reason: Reason::Rejected, at_ms: NOW_MS };
+
+    /// The dead letter of a batch's first record.
+    fn dead(batch: &Bytes) -> Bytes {
+        let content = Content::from_batch(batch, 0, "q").expect("a message");
+        content.dead(&DEATH, "dlx", Some("dead")).to_batch(NOW_MS).expect("small")
+    }
+
+    fn has_envelope(content: &Content) -> bool {
+        content.properties.read().headers.is_some_and(|headers| headers.get("flotilla.envelope").is_some())
+    }
+
+    #[test]
+    fn random_published_messages_and_their_dead_letters_keep_headers_and_body() {
+        let names = b"|a|A|a b|\xff|CC|kafka.key|amqp.properties|amqp.converted|x-last-death-note|flotilla.envelope";
+        let names: Vec<&[u8]> = names.split(|byte| *byte == b'|').collect();
+        let values = [
+            Value::Void,
+            Value::Bool(true),
+            Value::I8(-1),
+            Value::U64(u64::MAX),
+            Value::F32(0.1),
+            Value::Timestamp(7),
+            Value::text(""),
+            Value::text(&"x".repeat(frame::FRAME_MIN_BYTES - 100)),
+            Value::Bytes(Bytes::from_static(b"\xff\0")),
+            Value::Array(Array::new(&[Value::text("copy")]).expect("flat")),
+        ];
+        let mut random = StdRng::seed_from_u64(1);
+        for round in 0..500 {
+            let mut table = TableBuilder::default();
+            for _ in 0..round % 6 {
+                table =
+                    table.put(names.choose(&mut random).expect("a name"), values.choose(&mut random).expect("a value"));
+            }
+            let message = with_headers(table);
+            let sent = message.properties.read().headers.expect("headers");
+            let mut batch = message.to_batch(NOW_MS).expect("small");
+            assert_eq!(for_amqp(&record_of(&batch), "q", None, LENIENT), message);
+
+            for _ in 0..2 {
+                batch = dead(&batch);
+                let got = for_amqp(&record_of(&batch), "q", Some(("x-delivery-count", 1)), LENIENT);
+                let table = got.properties.read().headers.expect("headers");
+                assert!(table.as_bytes().starts_with(sent.as_bytes()), "{sent:?} gives {table:?}");
+                // `x-death`, its six companions and the delivery count.
+                assert_eq!((table.iter().count(), &got.body), (sent.iter().count() + 8, &message.body));
+            }
+        }
+    }
+
+    #[test]
+    fn the_dead_letters_of_a_kafka_client_fit_into_every_frame() {
+        let large = "x".repeat(frame::FRAME_MIN_BYTES);
+        let amqp = with_headers(TableBuilder::default().put("large", &Value::text(&large)));
+        let forged: Vec<Header> = record_of(&amqp.to_batch(NOW_MS).expect("small")).headers.collect();
+        for given in [&forged[..], &forged[3..]] {
+            let headers: Vec<_> = given.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.push_with_headers(NOW_MS, None, Some(b"body"), &headers);
+            let letter = dead(&dead(&batch.build().expect("small")));
+            let got = for_amqp(&record_of(&letter), "q", None, LENIENT);
+            assert!(has_envelope(&got) && got.properties.as_bytes().len() < frame::FRAME_MIN_BYTES);
+        }
+    }
+
+    #[test]
+    fn a_converted_dead_letter_of_an_older_release_keeps_the_envelope_for_its_repeated_names() {
+        let record = Record { key: None, ..record_with(&[("a", Some("1")), ("a", Some("2"))]) };
+        let letter = Content::from_record(record, "q").dead(&DEATH, "dlx", None);
+        let mut stored = record_of(&letter.to_batch(NOW_MS).expect("small"));
+        stored.headers = stored.headers.filter(|header| header.key != CONVERTED).collect();
+        assert!(has_envelope(&for_amqp(&stored, "q", None, LENIENT)));
+    }
 
     #[test]
     fn an_envelope_tells_null_from_empty_and_keeps_repeated_names() {
         let record = record_with(&[("a", Some("\r\n")), ("a", None), ("", Some(""))]);
         assert_eq!(text(&record), r#"{"key":"a2V5","headers":[["YQ==","DQo="],["YQ==",null],["",""]]}"#);
 
-        let content = for_amqp(&record, "q", None, frame::FRAME_MIN_BYTES);
+        let content = for_amqp(&record, "q", None, STRICT);
         let table = content.properties.read().headers.expect("headers");
         assert_eq!(table.get("flotilla.envelope"), Some(Value::text(&text(&record))));
         let values: Vec<_> = table.iter().filter(|(name, _)| **name == *b"a").map(|(_, value)| value).collect();
@@ -210,8 +313,8 @@ mod tests {
             let headers = TableBuilder::default().put("large", &Value::text(&"x".repeat(size)));
             let message = with_headers(headers.put("small", &Value::I32(1)));
             let record = record_of(&message.to_batch(NOW_MS).expect("small"));
-            let whole = for_amqp(&record, "q", Some(("x-stream-offset", 7)), 1 << 17);
-            let fitted = for_amqp(&record, "q", Some(("x-stream-offset", 7)), 4_096);
+            let whole = for_amqp(&record, "q", Some(("x-stream-offset", 7)), FrameLimit::NONE);
+            let fitted = for_amqp(&record, "q", Some(("x-stream-offset", 7)), STRICT);
             if whole.properties.as_bytes().len() + 20 <= 4_096 {
                 assert_eq!(fitted, whole);
                 continue;

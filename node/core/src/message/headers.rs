@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
+use std::mem::replace;
 
 use bytes::Bytes;
 use wire::amqp::{Entries, RawProperties, ShortStr, Table, TableBuilder, Value};
 use wire::kafka::batch::{Header, Headers};
 
-use super::{BLIND_KEY, ENVELOPE, EXCHANGE, NEW_DEATHS, PROPERTIES, RESERVED, ROUTING_KEY};
+use super::{BLIND_KEY, CONVERTED, ENVELOPE, EXCHANGE, IGNORES_CC, NEW_DEATHS, PROPERTIES, RESERVED, ROUTING_KEY};
 
 /// The most names that are compared. No frame holds so many, and a record can have millions.
 const ENTRIES_MAX: usize = 1 << 16;
@@ -33,6 +34,8 @@ pub(super) struct AmqpHeaders {
     pub(super) properties: Option<RawProperties>,
     pub(super) new_deaths: Option<usize>,
     pub(super) blind_keys: Vec<ShortStr>,
+    pub(super) is_converted: bool,
+    pub(super) ignores_cc: bool,
     pub(super) has_died: bool,
     /// The entries of the table whose headers have yet to come.
     awaited: Option<Peekable<Entries>>,
@@ -71,6 +74,8 @@ impl AmqpHeaders {
             PROPERTIES => fill(&mut self.properties, RawProperties::from_bytes(value.clone()).ok()),
             NEW_DEATHS => fill(&mut self.new_deaths, parsed(value)),
             BLIND_KEY => short().map(|key| self.blind_keys.push(key)).is_some(),
+            CONVERTED => !replace(&mut self.is_converted, true),
+            IGNORES_CC => !replace(&mut self.ignores_cc, true),
             _ => false,
         }
     }

@@ -25,6 +25,8 @@ pub(super) fn with_headers(headers: TableBuilder) -> Content {
         new_deaths: None,
         blind_keys: Vec::new(),
         other_headers: Headers::default(),
+        is_converted: false,
+        ignores_cc: false,
     }
 }
 

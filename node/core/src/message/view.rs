@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde_json::Value as Json;
 use wire::kafka::batch::{Batch, BatchError, Headers, Record, Records};
 
+use super::envelope::FrameLimit;
 use super::fields::properties_view;
 use super::{BATCH_BYTES_MAX, Content, envelope};
 use crate::rpc::tools::{LastDeath, RecordField, RecordView};
@@ -36,7 +37,7 @@ pub fn content(record: &Record, queue: &str) -> Content {
         record.headers = Headers::default();
         record.key = None;
     }
-    envelope::for_amqp(&record, queue, None, usize::MAX)
+    envelope::for_amqp(&record, queue, None, FrameLimit::NONE)
 }
 
 /// A body as text, if it is UTF-8 and JSON's escapes do not multiply its size.

@@ -160,6 +160,8 @@ impl Queues {
             new_deaths,
             blind_keys,
             other_headers: Default::default(),
+            is_converted: false,
+            ignores_cc: false,
         };
         let keys = content.routing_keys();
         let had_blind_copies = without_blind_copies(&mut properties);

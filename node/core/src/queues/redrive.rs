@@ -147,7 +147,7 @@ impl Redrive<'_> {
         let mut unpacker = Unpacker::default();
         let mut moves = Vec::new();
         while let Some(message) = messages.get(moves.len()).filter(|_| !unpacker.is_spent()) {
-            moves.push(self.send(unpacker.record(&message.record, message.offset)));
+            moves.push(self.send(&message.record, unpacker.record(&message.record, message.offset)));
         }
         drop(unpacker);
 
@@ -165,18 +165,19 @@ impl Redrive<'_> {
     }
 
     /// Publishes a message to its target.
-    fn send(&self, record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
-        let publishing =
-            self.prepare(record).map(|(target, message)| self.queues.delivery().queues().publish_to(target, message));
+    fn send(&self, stored: &[u8], record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
+        let publishing = self
+            .prepare(stored, record)
+            .map(|(target, message)| self.queues.delivery().queues().publish_to(target, message));
         async move { Ok(publishing?.await?) }
     }
 
     /// Asks for each message: a right may end during the redrive, and a publisher can forge where a message died.
-    fn prepare(&self, record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
+    fn prepare(&self, stored: &[u8], record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
         let access = self.queues.access();
         access.authorize(self.caller, Read, &**self.from)?;
         let record = record.filter(|record| !view::has_outsize_headers(record)).ok_or(NotMoved::Unreadable)?;
-        let (content, origin) = Content::from_record(record, &self.from.name).revived();
+        let (content, origin) = Content::from_stored(stored, record, &self.from.name).revived();
 
         let target = match (self.to, origin) {
             (Some(to), _) => to.clone(),

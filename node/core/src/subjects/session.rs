@@ -363,6 +363,8 @@ impl SubjectSession {
             new_deaths: None,
             blind_keys: Vec::new(),
             other_headers,
+            is_converted: true,
+            ignores_cc: false,
         };
 
         let batch = content.to_batch(self.subjects.clock().stamp_ms()).ok()?;
