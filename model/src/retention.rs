@@ -268,6 +268,23 @@ mod tests {
     }
 
     #[test]
+    fn the_replaced_part_of_a_moved_range_does_not_count_as_retained() {
+        let mut log = Log::default();
+        for _ in 0..5 {
+            log.apply(Payload::append(100, vec![sample_batch(&sample_facts(1, 100), 10_000)]));
+            log.marks.push(Mark::of(log.machine.state(), 100));
+        }
+        let moved =
+            |base| MovedBatch { bytes: thinned_batch(&sample_facts(1, 100), base, 1, 10_000), horizon_ms: NO_HORIZON };
+        log.apply(Relocation { after: 0, from: 0, to: 4, batches: (0..4).map(moved).collect() }.payload(0));
+        log.apply(Relocation { after: 1, from: 0, to: 3, batches: (0..3).map(moved).collect() }.payload(0));
+
+        let start = |bytes| Rules::new(-1, bytes, i64::MAX, i64::MAX).expired(0, &log.machine, log.marks.iter());
+        assert_eq!(start(25_000), None, "only about 20,000 bytes follow offset 3");
+        assert_eq!(start(1), Some(4));
+    }
+
+    #[test]
     fn hints_stay_within_an_eighth_of_the_limits() {
         let segment = |ms, bytes, segment_ms, segment_bytes| Rules::new(ms, bytes, segment_ms, segment_bytes).segment;
         assert_eq!(segment(-1, -1, 604_800_000, 1 << 30), Segment { bytes: 16 << 20, ms: 604_800_000 });

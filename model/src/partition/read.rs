@@ -104,13 +104,13 @@ impl PartitionMachine {
         let after_moved = marks.iter().find(|mark| mark.next_offset >= self.moved.clean.end);
         let in_place = after_moved.map_or(0, |mark| self.state.log_bytes.saturating_sub(mark.position));
 
-        let mut kept = self.moved.bytes() + in_place;
+        let mut kept = intact_bytes(self.moved.rows()).sum::<u64>() + in_place;
         let mut max_timestamp = NO_TIMESTAMP;
         let (mut marks, mut all) = (marks.into_iter().peekable(), Vec::new());
-        for row in self.moved.rows() {
+        for (row, bytes) in self.moved.rows().zip(intact_bytes(self.moved.rows())) {
             while marks.next_if(|mark| mark.next_offset < row.to).is_some() {}
             let leader_ts = marks.peek().map_or(0, |mark| mark.leader_ts);
-            kept = kept.saturating_sub(row.bytes);
+            kept = kept.saturating_sub(bytes);
             max_timestamp = max_timestamp.max(row.max_timestamp);
             let position = self.state.log_bytes.saturating_sub(kept);
             all.push(Mark { next_offset: row.to, max_timestamp, position, leader_ts, ..Mark::default() });
@@ -236,6 +236,18 @@ impl PartitionMachine {
         let batches = appended.map_or(&[][..], |appended| appended.batches);
         Walk { machine: self, index, term, next_offset: base_offset, ordinal: 0, batches, is_placed }
     }
+}
+
+/// The bytes that each of the ascending `rows` certainly holds. A pass writes its ranges in offset order, so a row that
+/// is no newer than the row before it is where a pass has stopped. That pass may have replaced a part of the row, which
+/// still has the size of its whole entry.
+fn intact_bytes<'a>(rows: impl Iterator<Item = &'a Moved>) -> impl Iterator<Item = u64> {
+    let mut previous_index = 0;
+    rows.map(move |row| {
+        let is_intact = row.index > previous_index;
+        previous_index = row.index;
+        if is_intact { row.bytes } else { 0 }
+    })
 }
 
 /// Live batches of one entry, in order. See [`PartitionMachine::walk`].
