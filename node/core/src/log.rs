@@ -18,6 +18,7 @@
 //! The leader finds the newest record of each key up to a checkpoint, and appends these records again as `Relocate`
 //! entries that keep their offsets (`compact`). The old entries are then purged as for retention. A pass can safely
 //! stop at any point. A replica that starts from a checkpoint waits for the relocations that follow the checkpoint.
+//! Near a disk quota and during a disk alarm, a pass reaches the end of the log (`compact::relief`).
 //!
 //! # Transactions
 //! The *last stable offset* is the first offset of the partition's oldest open transaction. A `read_committed` fetch
@@ -27,6 +28,7 @@ mod admission;
 mod append;
 mod browse;
 mod compact;
+mod deletions;
 mod duplicates;
 pub(crate) mod entries;
 pub(crate) mod linger;

@@ -6,6 +6,7 @@ use model::NodeId;
 use model::balance::DiskSpace;
 
 use super::Base;
+use crate::router::LocalPartition;
 
 /// The free space below which a node raises the disk alarm. It is also the reserve of copies, because the alarm blocks
 /// publishers on all nodes.
@@ -33,5 +34,13 @@ impl Base {
         };
         let image = self.image();
         image.nodes.keys().filter_map(|node| Some((*node, report(*node)?))).collect()
+    }
+
+    /// The latest reports of the nodes that vote in a partition.
+    pub(crate) fn voter_disks(&self, local: &LocalPartition) -> BTreeMap<NodeId, DiskSpace> {
+        let voters = local.raft().status_now().voters;
+        let mut disks = self.disk_spaces();
+        disks.retain(|node, _| voters.iter().any(|voter| voter.node() == *node));
+        disks
     }
 }

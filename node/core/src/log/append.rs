@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use wire::kafka::batch::Marker;
 
-use super::{AppendRequest, AppendResult, Log};
+use super::{AppendRequest, AppendResult, Log, deletions};
 use crate::base::trace::TracedOperation;
 use crate::base::{Error, Leader, PartitionRef};
 use crate::router::{AppendChain, AppendJob, ChainGuard, Committed, LocalPartition, Refused};
@@ -138,7 +138,7 @@ impl Log {
         note: Option<MessageMeta>,
         chain: Option<AppendChain>,
     ) -> Result<Outcome, Error> {
-        if let Some(why) = self.lacks_space(local) {
+        if let Some(why) = self.lacks_space(local).filter(|_| !deletions::may_use_reserve(self, local, &batches)) {
             return Err(Error::Unavailable(why.to_owned()));
         }
         if batches.is_empty() || local.shard().is_some() {

@@ -177,7 +177,7 @@ fn check_quota(log: &Log, topic: &Topic, rules: Rules, batch: &Bytes) -> Result<
     Err(Error::Unavailable(reached.to_string()))
 }
 
-fn has_only_tombstones(mut bytes: Bytes) -> bool {
+pub(super) fn has_only_tombstones(mut bytes: Bytes) -> bool {
     let Ok(batch) = Batch::take(&mut bytes) else { return false };
     let Ok(mut records) = batch.records(BATCH_BYTES_MAX) else { return false };
     records.all(|record| record.is_ok_and(|record| record.value.is_none()))

@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 use model::stream::{Replaces, StreamLimits, Ttl};
 use wire::kafka::batch::Record;
 
-use super::{EXCHANGE, MESSAGE_TTL, PROPERTIES, ROUTING_KEY, is_marked};
+use super::{EXCHANGE, KEY_OPERATION, MESSAGE_TTL, PROPERTIES, ROUTING_KEY, is_marked};
 
 /// The header by which a stream recognizes a duplicate.
 pub const MESSAGE_ID: &str = "Nats-Msg-Id";
@@ -52,6 +52,16 @@ pub fn copied(record: &Record, limits: &StreamLimits) -> Copied {
         replaces: rollup(&text(ROLLUP.as_bytes())).filter(|_| limits.is_indexed).unwrap_or_default(),
         ttl: if limits.allows_ttl { ttl(&text(MESSAGE_TTL)).unwrap_or_default() } else { None },
     }
+}
+
+/// Whether a message deletes a key of a bucket, or an object of an object store. `has_header` tells whether the message
+/// has a header with this name and value.
+pub(crate) fn is_deletion(subject: &[u8], payload: &[u8], has_header: impl Fn(&[u8], &[u8]) -> bool) -> bool {
+    if subject.starts_with(b"$O.") && subject.split(|byte| *byte == b'.').nth(2) == Some(&b"M"[..]) {
+        let metadata: serde_json::Value = serde_json::from_slice(payload).unwrap_or_default();
+        return metadata["deleted"].as_bool() == Some(true);
+    }
+    payload.is_empty() && (has_header(KEY_OPERATION, b"DEL") || has_header(KEY_OPERATION, b"PURGE"))
 }
 
 /// Parses the value of [`ROLLUP`].

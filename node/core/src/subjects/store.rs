@@ -13,7 +13,7 @@ use super::{BoundStream, PurgeRequest, SubjectSession};
 use crate::access::{Delete, Permit, Write};
 use crate::delivery::{NewEntry, RangeBound, ReadRange, StreamError, StreamHandle, digest};
 use crate::message::MESSAGE_TTL;
-use crate::message::nats::record_headers;
+use crate::message::nats::{is_deletion, record_headers};
 
 /// How often a publish reads the log to check what it expects, while other publishes come between.
 const CHECKS_MAX: usize = 16;
@@ -55,15 +55,6 @@ fn raised_ttl_ms(ttl: Option<Ttl>, limits: &StreamLimits) -> Option<i64> {
     limits.whole_marker_ttl_ms().filter(|marker_ms| own_ms < *marker_ms && limits.per_key != Some(1))
 }
 
-/// Whether the message deletes a key of a bucket, or an object of an object store.
-fn is_deletion(message: Message<'_>) -> bool {
-    if message.subject.starts_with("$O.") && message.subject.split('.').nth(2) == Some("M") {
-        let metadata: serde_json::Value = serde_json::from_slice(message.payload).unwrap_or_default();
-        return metadata["deleted"].as_bool() == Some(true);
-    }
-    message.payload.is_empty() && matches!(message.header("KV-Operation"), Some(b"DEL" | b"PURGE"))
-}
-
 fn unmet<T>(why: UnmetCondition) -> Result<T, StreamError> {
     Err(StreamRefusal::Id(IdRefusal::Unmet(why)).into())
 }
@@ -82,7 +73,8 @@ impl SubjectSession {
             self.access().authorize(&self.caller, Delete, &listening.stream)?;
         }
         let stream = self.access().authorize(&self.caller, Write, listening.stream)?;
-        if !storing.is_unacknowledged && !is_deletion(message) {
+        let has_header = |name: &[u8], value: &[u8]| nats::fields(message.headers).any(|field| field == (name, value));
+        if !storing.is_unacknowledged && !is_deletion(message.subject.as_bytes(), message.payload, has_header) {
             self.subjects.check_disk_quota(stream.queue().topic)?;
         }
 

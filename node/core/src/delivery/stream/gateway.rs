@@ -32,6 +32,7 @@ use crate::delivery::{
     StreamCounters, StreamEntry, StreamHandle, SubjectCount, SubjectCounts, TrimRequest,
 };
 use crate::log::InvalidBatch;
+use crate::message::nats::is_deletion;
 use crate::message::{PROPERTIES, marked, without_foreign_user_ids};
 use crate::rpc::queues::{Request, Response};
 use crate::rpc::streams::{Call, CallError, Outcome};
@@ -132,7 +133,10 @@ impl StreamGateway {
         if matches!(entry.id, WantedId::NextIf(Condition { ttl: Some(_), .. })) {
             self.context().image.borrow().require(Level::V5)?;
         }
-        self.check_disks(stream)?;
+        let has_header = |name: &[u8], value: &[u8]| entry.headers.iter().any(|it| it.0 == name && it.1 == Some(value));
+        if !is_deletion(entry.key.unwrap_or_default(), entry.value.unwrap_or_default(), has_header) {
+            self.check_disks(stream)?;
+        }
         let queue = stream.queue().clone();
 
         // JetStream, which appends with `NextIf`, rounds start times up to whole milliseconds. Record times are rounded
