@@ -117,6 +117,24 @@ pub fn present<'a>(machine: &PartitionMachine, marks: impl Iterator<Item = &'a M
     Some((*mark, u64::try_from(left).unwrap_or(u64::MAX)))
 }
 
+/// The part of the log that is compacted already. Another pass drops the tombstones that have expired there.
+pub fn compacted(machine: &PartitionMachine) -> Option<Work> {
+    let end = machine.clean().end;
+    let is_movable = end > machine.log_start() && is_stable(machine, &Mark { next_offset: end, ..Mark::default() });
+    is_movable.then_some(Work { end, clean_bytes: machine.moved_bytes(), dirty_bytes: 0, overdue: false })
+}
+
+/// The log up to `mark`, with the bytes that count toward a disk quota.
+pub fn retained_upto(machine: &PartitionMachine, mark: &Mark) -> Work {
+    let end = mark.next_offset;
+    let clean_bytes = if end >= machine.clean().end {
+        machine.moved_bytes()
+    } else {
+        machine.moved().take_while(|row| row.from < end).map(|row| row.bytes).sum()
+    };
+    Work { end, clean_bytes, dirty_bytes: machine.in_place_bytes(Some(mark)), overdue: false }
+}
+
 impl Rules {
     /// The part of the log that may be compacted at `now_ms`. `marks` are its checkpoints, oldest first.
     pub fn work<'a>(

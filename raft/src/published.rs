@@ -63,7 +63,9 @@ impl State {
     pub(crate) fn checkpoint(&mut self, group: GroupId, leader_ts: i64, reply: &Reply, out: &mut Out) -> Vec<Row> {
         let Machine::Partition(machine) = &mut self.machine else { return Vec::new() };
         let emptied = matches!(reply, Reply::LogStart(_)) && machine.log_start() == machine.next_offset();
-        if !self.checkpoints.is_due(machine, leader_ts, emptied) {
+        // A leader closes the segment with a stream batch that has no commands.
+        let closed = matches!(reply, Reply::Stream(replies) if replies.is_empty());
+        if !self.checkpoints.is_due(machine, leader_ts, emptied || closed) {
             return Vec::new();
         }
         let checkpoint = machine.checkpoint(leader_ts, out);

@@ -4,7 +4,7 @@
 use model::NodeId;
 use model::compaction::{self, Work};
 use model::limits::SPARSE_BYTES;
-use model::partition::{History, Mark};
+use model::partition::{History, Mark, PartitionMachine};
 use model::retention::{Rules, Segment};
 
 use crate::Group;
@@ -49,6 +49,13 @@ impl Space {
         };
         words.to_owned()
     }
+}
+
+/// The log up to `mark`, unless more than half of it would be `left` after a pass.
+fn freeing_half(group: &Group, mark: &Mark, left: u64) -> Option<Work> {
+    let dirty_bytes = group.reader().group_bytes_upto(group.id(), mark.index);
+    let work = Work { end: mark.next_offset, clean_bytes: 0, dirty_bytes, overdue: false };
+    (left <= dirty_bytes / 2).then_some(work)
 }
 
 impl Group {
@@ -106,7 +113,7 @@ impl Group {
                 compaction::held_back(expired, machine, checkpoints.marks())
             })
             .flatten()?;
-        self.freeing_half(&mark, left)
+        freeing_half(self, &mark, left)
     }
 
     /// The part of a stream's log of which removed records and the commands of cursors may make up half.
@@ -114,14 +121,12 @@ impl Group {
         let (mark, left) = self
             .published()
             .with_checkpoints(|machine, checkpoints| compaction::present(machine, checkpoints.marks()))??;
-        self.freeing_half(&mark, left)
+        freeing_half(self, &mark, left)
     }
 
-    /// The log up to `mark`, unless more than half of it would be `left` after a pass.
-    fn freeing_half(&self, mark: &Mark, left: u64) -> Option<Work> {
-        let dirty_bytes = self.reader().group_bytes_upto(self.id(), mark.index);
-        let work = Work { end: mark.next_offset, clean_bytes: 0, dirty_bytes, overdue: false };
-        (left <= dirty_bytes / 2).then_some(work)
+    /// Reads a partition's machine and the positions of its checkpoints, oldest first.
+    pub fn with_marks<R>(&self, read: impl FnOnce(&PartitionMachine, Vec<Mark>) -> R) -> Option<R> {
+        self.published().with_checkpoints(|machine, checkpoints| read(machine, checkpoints.marks().copied().collect()))
     }
 
     /// Retries a purge that failed or waits for a slow follower; call it periodically. The first attempt runs by itself

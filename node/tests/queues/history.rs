@@ -173,6 +173,23 @@ async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_dis
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_quota_frees_the_history_behind_an_unacknowledged_message_in_the_open_segment() {
+    let node = start_with(|config| config.storage.retention_check = Duration::from_millis(100)).await;
+    let queue = filled(&node, "jobs", Arguments::default()).await;
+    let mut holder = Consumer::of(node.rooms(), &queue, 1).await;
+    let held = holder.next().await;
+    node.rooms().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
+
+    let tenant = QuotaEntity::of_topic_prefix("jobs");
+    let change = QuotaChange::new(tenant.clone(), [("max-disk-bytes", Some(BYTES as f64 / 2.0))]).unwrap();
+    node.rooms().cluster.change_quota(&Caller::owner(), change).await.unwrap();
+    until("room", async || node.rooms().disk_quotas().used_bytes(&tenant).filter(|used| *used < BYTES / 2)).await;
+
+    holder.settle(&held, AGAIN);
+    assert_eq!(holder.next().await.offset, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_reclaims_history_but_not_while_a_coordinator_is_away() {
     let mut nodes = start_three().await;
     let first = purged(&nodes[0], "first", Arguments::default()).await;

@@ -3,6 +3,7 @@
 pub mod disk;
 mod nats;
 mod redis;
+mod way_out;
 
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaName};
 use node::access::Caller;

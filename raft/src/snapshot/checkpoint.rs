@@ -89,9 +89,9 @@ impl Checkpoints {
         self.marks.iter().map(|(mark, _)| mark)
     }
 
-    /// Whether a checkpoint is due after an entry with the time `leader_ts` (0 if it has none). `emptied`: the entry
-    /// moved the log start to the log end.
-    pub(crate) fn is_due(&mut self, machine: &PartitionMachine, leader_ts: i64, emptied: bool) -> bool {
+    /// Whether a checkpoint is due after an entry with the time `leader_ts` (0 if it has none). `ends_segment`: the
+    /// entry moved the log start to the log end, or closed the segment on purpose.
+    pub(crate) fn is_due(&mut self, machine: &PartitionMachine, leader_ts: i64, ends_segment: bool) -> bool {
         let state = machine.state();
         let (last, size) = self.marks.back().copied().unwrap_or_default();
         let fresh = state.log_bytes.saturating_sub(last.position);
@@ -107,7 +107,7 @@ impl Checkpoints {
         let old = began.is_some_and(|began| leader_ts.saturating_sub(began) >= self.segment.ms);
         let share = CHECKPOINT_SHARE.saturating_mul(size);
         let far = self.segment.bytes.max(share).max(machine.size_bytes() / CHECKPOINTS_KEPT);
-        emptied || old || fresh >= far
+        ends_segment || old || fresh >= far
     }
 
     /// Registers a new checkpoint and returns the rows to write.

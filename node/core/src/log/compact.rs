@@ -1,9 +1,12 @@
 //! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
 //! expired or trimmed records around those that a cursor still needs, or a stream's removed records; in all, aborted
 //! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
-//! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many.
+//! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many, or a
+//! disk quota is nearly reached (`relief`).
 mod keys;
 mod pass;
+mod pressure;
+mod relief;
 mod selection;
 
 use std::collections::BTreeMap;
@@ -16,6 +19,8 @@ use model::controller::{Image, Topic};
 use tokio::time::sleep;
 
 use self::pass::{Outcome, Pass};
+use self::pressure::Pressure;
+use self::relief::Relief;
 use self::selection::Task;
 use super::Log;
 use super::append::ABORTED_MAX;
@@ -36,6 +41,13 @@ struct Job {
     log_bytes: u64,
 }
 
+/// Whether this node may compact a partition. A pass would take the records that a restore has yet to bring for dropped
+/// ones.
+fn may_compact(local: &LocalPartition) -> bool {
+    let raft = local.raft();
+    raft.knows_end() && local.role().leads && raft.partition(|machine| machine.stream().is_loading()) == Some(false)
+}
+
 /// Asks the coordinators only if one of the jobs could delete records that a share group pins.
 async fn share_pins_for(log: &Log, jobs: &[Job]) -> SharePins {
     let image = log.image();
@@ -50,9 +62,12 @@ impl Log {
     pub async fn compact(self) {
         // Logs that were not worth a pass, with the `log_bytes` at which to try again.
         let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
+        let mut relief = Relief::default();
         loop {
             sleep(self.config.storage.retention_check.min(CHECK_INTERVAL)).await;
             let trims = std::mem::take(&mut *self.0.unfinished_trims.lock());
+            Box::pin(relief.run(&self, &trims)).await;
+
             later.retain(|group, _| !trims.contains_key(group));
             let locals = self.router.locals().into_iter();
             let mut jobs: Vec<Job> = locals.filter_map(|local| self.job(local, &trims)).collect();
@@ -72,9 +87,12 @@ impl Log {
                 }
                 let growth = job.work.bytes() as f64 * job.task.freed_share_min() * GROWTH_PART;
                 let (group, next) = (job.local.group(), job.log_bytes + growth as u64);
-                match self.pass(job).await {
+                match self.pass(job, None).await {
                     Outcome::NotWorth => drop(later.insert(group, next)),
-                    _ => drop(later.remove(&group)),
+                    _ => {
+                        later.remove(&group);
+                        relief.forget(group);
+                    }
                 }
             }
         }
@@ -84,8 +102,7 @@ impl Log {
     /// holds back its retention or a trim, or it is a stream with much to free.
     fn job(&self, local: Arc<LocalPartition>, trims: &BTreeMap<GroupId, i64>) -> Option<Job> {
         let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
-        // A pass would take the records that a restore has yet to bring for dropped ones.
-        if !raft.knows_end() || !local.role().leads || raft.partition(|machine| machine.stream().is_loading())? {
+        if !may_compact(&local) {
             return None;
         }
         let crowded = raft.partition(|machine| compaction::crowded(ABORTED_MAX / 2, machine))?;
@@ -126,11 +143,11 @@ impl Log {
         Some(read(&image, topic))
     }
 
-    async fn pass(&self, job: Job) -> Outcome {
+    async fn pass(&self, job: Job, pressure: Option<Pressure>) -> Outcome {
         let Job { local, task, work, .. } = job;
         let (group, metrics) = (local.group(), &self.metrics.compaction);
         tracing::debug!(group = group.0, end = work.end, dirty = work.dirty_bytes, "starting a compaction");
-        let outcome = Pass::new(self, &local, task, work).run().await;
+        let outcome = Pass::new(self, &local, task, work, pressure).run().await;
         match &outcome {
             Outcome::Finished { moved, read } => {
                 metrics.finished(*moved, read.saturating_sub(*moved), self.clock.wall_ms());

@@ -13,10 +13,12 @@ use model::stream;
 use storage::compression::Compressor;
 use tokio::time::{sleep, timeout};
 
-use super::selection::{Selection, Task, committed_view};
+use super::pressure::{Cause, Pressure};
+use super::selection::{Selection, Task, committed_view, survives_at_end};
 use crate::base::Error;
 use crate::base::compression::codec_of;
 use crate::log::Log;
+use crate::log::produce::has_only_tombstones;
 use crate::log::read::{bounds, bytes_of};
 use crate::log::types::Step;
 use crate::router::LocalPartition;
@@ -28,6 +30,8 @@ const CHUNK_BATCHES: usize = 512;
 const _: () = assert!(CHUNK_BATCHES < model::limits::BATCHES_PER_ENTRY_MAX);
 /// On a full disk, a pass may use this part of the space that is left.
 const RESERVE_PART: u64 = 4;
+/// The most that a relocation adds to each of its batches: the horizon and the length.
+const MOVED_BATCH_OVERHEAD_BYTES: u64 = 16;
 /// An entry undecided for so long ends the pass.
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -75,11 +79,20 @@ struct Chunk {
     batches: Vec<LiveBatch>,
 }
 
+/// The batches of a pass, before and after it.
+#[derive(Default)]
+struct Measurement {
+    before_bytes: u64,
+    left_bytes: u64,
+    left_batches: u64,
+}
+
 pub(super) struct Pass<'a> {
     log: &'a Log,
     local: &'a LocalPartition,
     task: Task,
     work: Work,
+    pressure: Option<Pressure>,
     end: i64,
     selection: Selection,
     chunk_bytes: usize,
@@ -88,12 +101,18 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    pub(super) fn new(log: &'a Log, local: &'a LocalPartition, task: Task, work: Work) -> Self {
+    pub(super) fn new(
+        log: &'a Log,
+        local: &'a LocalPartition,
+        task: Task,
+        work: Work,
+        pressure: Option<Pressure>,
+    ) -> Self {
         let storage = &log.config.storage;
         let eighth = storage.compaction_bytes_per_second / 8;
         let chunk_bytes = if eighth == 0 { CHUNK_BYTES.1 } else { eighth.clamp(CHUNK_BYTES.0, CHUNK_BYTES.1) } as usize;
         let selection = Selection::new(task, storage.compaction_memory);
-        Self { log, local, task, work, end: work.end, selection, chunk_bytes, is_small: false }
+        Self { log, local, task, work, pressure, end: work.end, selection, chunk_bytes, is_small: false }
     }
 
     pub(super) async fn run(mut self) -> Outcome {
@@ -107,6 +126,14 @@ impl<'a> Pass<'a> {
             }
             self.learn().await?;
         }
+        if let Some(pressure) = self.pressure {
+            if !self.relieves(pressure).await? {
+                return Ok(Outcome::NotWorth);
+            }
+            self.close_segment().await;
+            return self.move_all().await;
+        }
+
         // If the keys filled the memory, this pass covers only the first part of a log that is dirty enough. It runs
         // whatever it frees, so that the next pass can continue after it.
         let is_part = self.end < self.work.end;
@@ -122,18 +149,22 @@ impl<'a> Pass<'a> {
     }
 
     /// Excludes the last stable batch, from which readers learn where the log ends. Returns whether work is left.
+    /// Under pressure that batch is moved too, if possible: it may hold the tombstones that free the log.
     async fn leave_last_batch(&mut self) -> Result<bool, Error> {
         let bounds = bounds(self.local)?;
         let mut end = self.end;
         if end >= bounds.last_stable {
+            let may_move = self.pressure.is_some();
             let find = |batch: LiveBatch| {
-                end = end.min(batch.base_offset);
+                if !(may_move && survives_at_end(&batch)) {
+                    end = end.min(batch.base_offset);
+                }
                 Step::Stop
             };
             self.log.scan_kept(self.local, self.end - 1, bounds.applied, self.chunk_bytes, find).await?;
         }
         (self.end, self.work.end) = (end, end);
-        Ok(end > bounds.clean_end.max(bounds.log_start))
+        Ok(end > bounds.log_start && (end > bounds.clean_end || self.pressure.is_some()))
     }
 
     /// Collects the keys of the dirty part of the log. If memory runs out, the pass ends at that offset.
@@ -158,28 +189,95 @@ impl<'a> Pass<'a> {
 
     /// Whether the pass would free enough bytes.
     async fn is_worth_it(&mut self) -> Result<bool, Error> {
+        let measured = self.measure(u64::MAX).await?;
+        let before = self.bytes_before(&measured);
+        let left = measured.left_bytes;
+        self.is_small = self.fits_full_disk(before, left);
+
+        Ok(match self.task {
+            Task::Newest(rules) => rules.is_worth_it(before, left),
+            Task::Needed | Task::Present => 2 * left <= before,
+        })
+    }
+
+    /// Whether the pass would free as much as `pressure` asks for, and fits on the disks.
+    async fn relieves(&mut self, pressure: Pressure) -> Result<bool, Error> {
+        // The keys have filled the memory, and only a later pass can reach the tombstones.
+        if self.end < self.work.end && pressure.cause == Cause::QuotaReached && self.ends_with_tombstones().await? {
+            return Ok(self.measure(pressure.room_bytes).await?.left_bytes <= pressure.room_bytes);
+        }
+
+        let measured = self.measure(pressure.left_max(self.work.bytes())).await?;
+        if measured.left_bytes > pressure.left_max(self.work.bytes()) {
+            return Ok(false);
+        }
+        let before = self.bytes_before(&measured);
+        let left = match self.task {
+            Task::Newest(_) => measured.left_bytes,
+            // `before` includes the overhead of earlier relocations, which this pass would write again.
+            Task::Needed | Task::Present => measured.left_bytes + measured.left_batches * MOVED_BATCH_OVERHEAD_BYTES,
+        };
+        self.is_small = self.fits_full_disk(before, left);
+        Ok(left <= pressure.left_max(before))
+    }
+
+    /// Whether the dirty part ends with enough tombstones for a reached quota. Such a quota admits nothing else, so one
+    /// batch is enough to tell.
+    async fn ends_with_tombstones(&self) -> Result<bool, Error> {
+        let bounds = bounds(self.local)?;
+        let dirty = (self.work.end - bounds.clean_end.max(bounds.log_start)).max(1);
+        let wanted = (dirty as f64 * Cause::QuotaReached.freed_share_min()).ceil() as i64;
+
+        let mut is_tombstone = false;
+        let probe = |batch: LiveBatch| {
+            if batch.kind != BatchKind::Data {
+                return Step::Next;
+            }
+            is_tombstone = has_only_tombstones(batch.bytes);
+            Step::Stop
+        };
+        self.log.scan_kept(self.local, self.work.end - wanted, bounds.applied, self.chunk_bytes, probe).await?;
+        Ok(is_tombstone)
+    }
+
+    /// Reads the batches of the pass. Stops early once more than `left_max` bytes would be left.
+    async fn measure(&mut self, left_max: u64) -> Result<Measurement, Error> {
         let mut at = bounds(self.local)?.log_start;
-        let mut before = 0;
-        let mut left = 0;
+        let mut measured = Measurement::default();
         let now_ms = self.log.clock.wall_ms();
-        while at < self.end {
+        while at < self.end && measured.left_bytes <= left_max {
             let chunk = self.chunk(at).await?;
             for batch in &chunk.batches {
-                before += batch.bytes.len() as u64;
-                left += self.selection.left_of(batch, now_ms);
+                let left = self.selection.left_of(batch, now_ms);
+                measured.before_bytes += batch.bytes.len() as u64;
+                measured.left_bytes += left;
+                measured.left_batches += u64::from(left > 0);
             }
             self.pace(bytes_of(&chunk.batches)).await;
             at = chunk.to;
         }
+        Ok(measured)
+    }
 
+    /// The log of a queue or stream also holds the entries that settle messages, and these are freed too.
+    fn bytes_before(&self, measured: &Measurement) -> u64 {
+        match self.task {
+            Task::Newest(_) => measured.before_bytes,
+            Task::Needed | Task::Present => self.work.bytes(),
+        }
+    }
+
+    fn fits_full_disk(&self, before: u64, left: u64) -> bool {
         let reserve = self.log.reader.disk_free().unwrap_or(0).min(self.log.config.storage.disk_free_bytes_min);
-        self.is_small = left <= reserve / RESERVE_PART && 2 * left <= before;
+        left <= reserve / RESERVE_PART && 2 * left <= before
+    }
 
-        // A queue's log also holds the entries that settle messages, and these are freed too.
-        Ok(match self.task {
-            Task::Newest(rules) => rules.is_worth_it(before, left),
-            Task::Needed | Task::Present => 2 * left <= self.work.bytes(),
-        })
+    /// Makes each replica take a checkpoint, so that it can purge all entries before the relocations. A replica that
+    /// takes none, such as one of release 0.4.0, purges them after a later pass.
+    async fn close_segment(&self) {
+        let body = storage::codec::encode(&stream::Batch::default());
+        let _only_delays_the_purge =
+            self.commit(Payload::command(Tag::StreamBatch, self.log.clock.wall_ms(), body)).await;
     }
 
     async fn move_all(&mut self) -> Result<Outcome, Abandoned> {

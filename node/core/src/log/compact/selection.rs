@@ -11,6 +11,9 @@ use wire::kafka::batch::{BatchError, Record};
 use super::keys::Keys;
 use crate::message::BATCH_BYTES_MAX;
 
+/// The assumed bytes of a record besides its key and value.
+const RECORD_OVERHEAD_BYTES: u64 = 8;
+
 /// Which records stay.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Task {
@@ -78,8 +81,12 @@ impl Selection {
         }
         let (mut all, mut kept) = (0, 0);
         for record in records(batch).into_iter().flatten() {
-            all += 1;
-            kept += u64::from(self.keeps(&record, batch.horizon_ms, now_ms));
+            let content: usize = record.key.iter().chain(&record.value).map(|field| field.len()).sum();
+            let size = RECORD_OVERHEAD_BYTES + content as u64;
+            all += size;
+            if self.keeps(&record, batch, now_ms) {
+                kept += size;
+            }
         }
         let bytes = batch.bytes.len() as u64;
         (bytes * kept).checked_div(all).unwrap_or(bytes)
@@ -99,7 +106,7 @@ impl Selection {
         }
         let mut tombstones = false;
         let thinned = view.thin(batch.base_offset, batch.leader_epoch, BATCH_BYTES_MAX, |record| {
-            let keeps = self.keeps(record, batch.horizon_ms, now_ms);
+            let keeps = self.keeps(record, batch, now_ms);
             tombstones |= keeps && record.value.is_none();
             keeps
         })?;
@@ -125,15 +132,23 @@ impl Selection {
     }
 
     /// Whether a record is kept: a cursor needs it, or it is the newest of its key and not an expired tombstone.
-    /// Compaction by key drops records without a key, as in Kafka.
-    fn keeps(&self, record: &Record, horizon_ms: i64, now_ms: i64) -> bool {
+    /// Compaction by key drops records without a key, as in Kafka. The tombstones of the last stable batch do not
+    /// expire, because readers learn from that batch where the log ends.
+    fn keeps(&self, record: &Record, batch: &LiveBatch, now_ms: i64) -> bool {
         if let Task::Needed | Task::Present = self.task {
             let after = self.needed.partition_point(|(from, _)| *from <= record.offset);
             return after.checked_sub(1).is_some_and(|place| record.offset < self.needed[place].1);
         }
-        let expired = horizon_ms != NO_HORIZON && horizon_ms <= now_ms && record.value.is_none();
+        let is_past_horizon = batch.horizon_ms != NO_HORIZON && batch.horizon_ms <= now_ms;
+        let expired = is_past_horizon && record.value.is_none() && batch.next_offset < self.last_stable;
         record.key.as_ref().is_some_and(|key| self.keys.is_newest(key, record.offset)) && !expired
     }
+}
+
+/// Whether compaction by key leaves a record in `batch`, if the batch ends the log.
+pub(super) fn survives_at_end(batch: &LiveBatch) -> bool {
+    matches!(batch.kind, BatchKind::Data | BatchKind::Marker)
+        && records(batch).into_iter().flatten().any(|record| record.key.is_some())
 }
 
 /// Parses a batch. Committed records leave their transaction, since its marker goes.
@@ -202,6 +217,13 @@ mod tests {
     fn an_aborted_record_wins_no_key_and_markers_go_at_once() {
         let log = log(&[BatchKind::Data, BatchKind::Data, BatchKind::Marker, BatchKind::Aborted, BatchKind::Marker]);
         assert_eq!(moved(BY_KEY, &log, 6), [(1, 10)]);
+    }
+
+    #[test]
+    fn an_expired_tombstone_stays_only_at_the_end_of_the_log() {
+        let log = [LiveBatch { horizon_ms: 0, ..log(&[BatchKind::Data]).remove(0) }];
+        assert_eq!(moved(BY_KEY, &log, 1), [(0, 0)]);
+        assert!(moved(BY_KEY, &log, 2).is_empty());
     }
 
     #[test]
