@@ -46,7 +46,7 @@ const GO: &str = "x509: certificate signed by unknown authority";
 const JAVA: &str = "PKIX path";
 const NODE: &str = "unable to verify the first certificate";
 
-const OF_KAFKA: [Client; 9] = [
+const OF_KAFKA: [Client; 10] = [
     Client { name: "kafka-tools", login: SCRAM_256, tls: "1.3", password: "Authentication failed", foreign: JAVA },
     Client { name: "java", login: SCRAM_512, tls: "1.2", password: "SaslAuthenticationException", foreign: JAVA },
     Client { name: "kcat", login: SCRAM_256, tls: "1.3", password: "SASL authentication error", foreign: OPENSSL },
@@ -55,6 +55,7 @@ const OF_KAFKA: [Client; 9] = [
     Client { name: "aiokafka", login: SCRAM_256, tls: "1.2", password: "Authentication failed", foreign: OPENSSL },
     Client { name: "kafka-go", login: PLAIN, tls: "1.2", password: "SASL Authentication Failed", foreign: GO },
     Client { name: "franz-go", login: SCRAM_512, tls: "1.3", password: "SASL_AUTHENTICATION_FAILED", foreign: GO },
+    Client { name: "sarama", login: PLAIN, tls: "1.3", password: "SASL Authentication failed", foreign: GO },
     Client { name: "kafkajs", login: SCRAM_256, tls: "1.2", password: "SASLAuthenticationError", foreign: NODE },
 ];
 

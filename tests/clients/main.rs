@@ -158,6 +158,12 @@ fn franz_go_goes_on_after_a_kill() {
     survives_a_kill("franz-go");
 }
 
+#[test]
+#[ignore = "test-all: needs go"]
+fn sarama_goes_on_after_a_kill() {
+    survives_a_kill("sarama");
+}
+
 /// Kills a node under the client's producers, brings it back, and lets the program check every acknowledged record.
 fn survives_a_kill(client: &str) {
     let _turn = turn();

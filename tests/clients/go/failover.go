@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/IBM/sarama"
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -83,7 +84,14 @@ func failoverCommand(arguments []string) int {
 			os.Exit(1)
 		})
 	})
-	text, err := run.run(producing)
+	produce := run.produceFranz
+	switch run.name {
+	case "kafka-go":
+		produce = run.produceKafkaGo
+	case "sarama":
+		produce = run.produceSarama
+	}
+	text, err := run.run(producing, produce)
 	if err != nil {
 		fmt.Printf("FAIL %s %s failover: %v\n", run.name, version, err)
 		return 1
@@ -92,18 +100,14 @@ func failoverCommand(arguments []string) int {
 	return 0
 }
 
-// run produces until `producing` is done, then reads back.
-func (f *failover) run(producing context.Context) (string, error) {
+// run calls `produce` for each producer, which returns when `producing` is done. Then it reads back.
+func (f *failover) run(producing context.Context, produce func(context.Context, int) error) (string, error) {
 	ctx := context.Background()
 	m := matrix{f.name, f.client, ctx}
 	if err := m.create(f.topic, f.partitions, nil); err != nil {
 		return "", err
 	}
 	start := time.Now()
-	produce := f.produceFranz
-	if f.name == "kafka-go" {
-		produce = f.produceKafkaGo
-	}
 	var group sync.WaitGroup
 	for producer := range f.producers {
 		group.Add(1)
@@ -224,6 +228,46 @@ func (f *failover) produceKafkaGo(producing context.Context, producer int) error
 		}
 	}
 	return nil
+}
+
+// produceSarama writes `window` records at a time until `producing` is done. Its producer is not idempotent, which is
+// Sarama's default, so retries may write a record twice.
+func (f *failover) produceSarama(producing context.Context, producer int) error {
+	config := saramaConfig()
+	config.Net.DialTimeout = time.Second
+	config.Producer.Partitioner = sarama.NewRoundRobinPartitioner
+	sender, err := sarama.NewSyncProducer(bootstrap, config)
+	if err != nil {
+		return err
+	}
+	defer sender.Close()
+
+	pace := f.pace()
+	for number := 0; producing.Err() == nil; number += window {
+		values := make([]string, window)
+		for i := range values {
+			pace()
+			values[i] = fmt.Sprintf("%d-%d", producer, number+i)
+		}
+		f.sendValues(sender, values)
+	}
+	return nil
+}
+
+// sendValues notes the outcome of each value, and returns the errors.
+func (f *failover) sendValues(sender sarama.SyncProducer, values []string) (failures []error) {
+	messages := make([]*sarama.ProducerMessage, len(values))
+	for i, value := range values {
+		messages[i] = &sarama.ProducerMessage{Topic: f.topic, Value: sarama.StringEncoder(value)}
+	}
+	failed := sendWithSarama(sender, messages)
+	for i, message := range messages {
+		f.note(values[i], Place{int(message.Partition), message.Offset}, failed[message])
+		if err := failed[message]; err != nil {
+			failures = append(failures, fmt.Errorf("record %s, partition %d: %w", values[i], message.Partition, err))
+		}
+	}
+	return failures
 }
 
 // verify gives how many records are there more than once; an error where an acknowledged record is not as promised.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/IBM/sarama"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/segmentio/kafka-go"
 	saslplain "github.com/segmentio/kafka-go/sasl/plain"
@@ -35,7 +36,8 @@ func loginCommand(name string) {
 
 	l := login{name, os.Getenv("FLOTILLA_USER"), os.Getenv("FLOTILLA_PASSWORD"), config}
 	clients := map[string]func() []byte{
-		"kafka-go": l.kafkaGo, "franz-go": l.franz, "amqp091-go": l.amqp091, "streadway": l.streadway,
+		"kafka-go": l.kafkaGo, "franz-go": l.franz, "sarama": l.sarama,
+		"amqp091-go": l.amqp091, "streadway": l.streadway,
 	}
 	fmt.Printf("%s\n", clients[name]())
 }
@@ -74,6 +76,21 @@ func (l login) franz() []byte {
 	fetches := client.PollFetches(ctx)
 	succeed(fetches.Err())
 	return fetches.Records()[0].Value
+}
+
+// sarama logs in by PLAIN, since it leaves SCRAM to the application.
+func (l login) sarama() []byte {
+	config := saramaConfig()
+	config.Net.TLS.Enable, config.Net.TLS.Config = true, l.tls
+	config.Net.SASL.Enable, config.Net.SASL.Mechanism = true, sarama.SASLTypePlaintext
+	config.Net.SASL.User, config.Net.SASL.Password = l.user, l.password
+	client := must(sarama.NewClient(bootstrap, config))
+
+	producer := must(sarama.NewSyncProducerFromClient(client))
+	_, _, err := producer.SendMessage(&sarama.ProducerMessage{Topic: l.name, Value: sarama.ByteEncoder(hello)})
+	succeed(err)
+	consumer := must(sarama.NewConsumerFromClient(client))
+	return must(readWithSarama(context.Background(), consumer, l.name, Place{}, 1))[0].Record.Value
 }
 
 func (l login) amqp091() []byte {

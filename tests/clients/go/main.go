@@ -1,5 +1,5 @@
-// Checks a cluster with the Go clients: `clients kafka-go`, `clients franz-go`, `clients wire` (raw requests), `clients amqp091-go` and
-// `clients streadway` (queues), or `clients failover kafka-go|franz-go --seconds N` while somebody else stops nodes; `clients reassign TOPIC 1,2,3`
+// Checks a cluster with the Go clients: `clients kafka-go`, `clients franz-go`, `clients sarama`, `clients wire` (raw requests), `clients amqp091-go` and
+// `clients streadway` (queues), or `clients failover kafka-go|franz-go|sarama --seconds N` while somebody else stops nodes; `clients reassign TOPIC 1,2,3`
 // moves replicas; `clients queue-kill` works with a queue while somebody else kills the nodes that lead it.
 // `clients go-redis` works with streams, `clients nats-go` with subjects, streams and buckets.
 // `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`,
@@ -15,14 +15,14 @@ import (
 	"sort"
 )
 
-const usage = "usage: clients kafka-go | franz-go | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | login CLIENT | closing | queue-kill | reassign TOPIC NODE,..."
+const usage = "usage: clients kafka-go | franz-go | sarama | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go|sarama [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go|sarama GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | login CLIENT | closing | queue-kill | reassign TOPIC NODE,..."
 
 func main() {
 	if len(os.Args) < 2 {
 		fail(usage)
 	}
 	switch os.Args[1] {
-	case "kafka-go", "franz-go":
+	case "kafka-go", "franz-go", "sarama":
 		os.Exit(conformance(os.Args[1]))
 	case "wire":
 		os.Exit(wireCommand())
@@ -65,6 +65,9 @@ func newClient(name string) (Client, string, error) {
 	case "franz-go":
 		client, err := newFranz()
 		return client, "github.com/twmb/franz-go", err
+	case "sarama":
+		client, err := newSarama()
+		return client, "github.com/IBM/sarama", err
 	}
 	return nil, "", fmt.Errorf("no client %q", name)
 }
@@ -80,8 +83,8 @@ func conformance(name string) int {
 		report.check(codec, func() (int, error) { return m.roundtrip(codec, recordsPerCodec()) })
 	}
 	checks := m.checks()
-	if f, hasTransactions := client.(*franz); hasTransactions {
-		checks["transactions"] = func() (int, error) { return m.transactions(f) }
+	if t, hasTransactions := client.(transactor); hasTransactions {
+		checks["transactions"] = func() (int, error) { return m.transactions(t) }
 	}
 	labels := make([]string, 0, len(checks))
 	for label := range checks {

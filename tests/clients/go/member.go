@@ -1,5 +1,5 @@
-// A member of a group for python/group.py: `clients member kafka-go|franz-go GROUP TOPIC classic|consumer`. Prints what it got
-// and what it has committed, and leaves when its input ends.
+// A member of a group for python/group.py: `clients member kafka-go|franz-go|sarama GROUP TOPIC classic|consumer`.
+// Prints what it got and what it has committed, and leaves when its input ends.
 
 package main
 
@@ -12,6 +12,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/IBM/sarama"
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -28,8 +29,11 @@ func memberCommand(arguments []string) int {
 		leave()
 	}()
 	member := franzMember
-	if arguments[0] == "kafka-go" {
+	switch arguments[0] {
+	case "kafka-go":
 		member = kafkaGoMember
+	case "sarama":
+		member = saramaMember
 	}
 	if err := member(ctx, arguments[1], arguments[2], arguments[3]); err != nil {
 		fmt.Printf("# %v\n", err)
@@ -95,4 +99,47 @@ func kafkaGoMember(ctx context.Context, group, topic, _ string) error {
 		}
 		fmt.Printf("committed %d %d\n", message.Partition, message.Offset+1)
 	}
+}
+
+func saramaMember(ctx context.Context, group, topic, _ string) error {
+	config := saramaConfig()
+	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	config.Consumer.Group.Session.Timeout = sessionTimeout
+	config.Consumer.Group.Rebalance.Timeout = sessionTimeout
+	config.Consumer.Group.Heartbeat.Interval = time.Second
+	member, err := sarama.NewConsumerGroup(bootstrap, group, config)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for err := range member.Errors() {
+			fmt.Printf("# %v\n", err)
+		}
+	}()
+
+	// Consume returns at every rebalance.
+	for ctx.Err() == nil {
+		if err := member.Consume(ctx, []string{topic}, saramaHandler{}); err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+	return member.Close()
+}
+
+type saramaHandler struct{}
+
+func (saramaHandler) Setup(sarama.ConsumerGroupSession) error   { return nil }
+func (saramaHandler) Cleanup(sarama.ConsumerGroupSession) error { return nil }
+
+// ConsumeClaim commits whenever it has caught up. Commit has no result: a refusal arrives among the group's errors.
+func (saramaHandler) ConsumeClaim(generation sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+	for message := range claim.Messages() {
+		fmt.Printf("got %d %d\n", message.Partition, message.Offset)
+		generation.MarkMessage(message, "")
+		if len(claim.Messages()) == 0 {
+			generation.Commit()
+			fmt.Printf("committed %d %d\n", message.Partition, message.Offset+1)
+		}
+	}
+	return nil
 }

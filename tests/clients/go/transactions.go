@@ -1,4 +1,4 @@
-// Transactions with franz-go, which commits offsets in a transaction only as a member of their group.
+// The check of transactions, and the part of franz-go in it.
 
 package main
 
@@ -11,32 +11,44 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// transactions commits a record, then reads it and writes another twice: the first time it aborts, which takes the
-// group back to that record. Each end takes an offset.
-func (m matrix) transactions(f *franz) (int, error) {
+// transactor is a Client with transactions. The topic's name is also the transactional id and the group's name.
+type transactor interface {
+	// transact commits the record "first", aborts "aborted" and commits "last". The group's offset ends at 1.
+	transact(ctx context.Context, topic string) error
+	// readCommitted returns the offset and the value of the first committed records.
+	readCommitted(ctx context.Context, topic string, count int) ([]string, error)
+	groupOffset(ctx context.Context, topic string) (int64, error)
+}
+
+// A client that stopped matching the interface would lose its check silently.
+var _, _ transactor = (*franz)(nil), (*saramaClient)(nil)
+
+// transactions expects "last" at offset 4, because the end of each transaction takes an offset.
+func (m matrix) transactions(t transactor) (int, error) {
 	topic := topicName(m.name, "transactions")
 	if err := m.create(topic, 1, nil); err != nil {
 		return 0, err
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, 60*time.Second)
 	defer cancel()
-	if err := transact(ctx, topic); err != nil {
+	if err := t.transact(ctx, topic); err != nil {
 		return 0, err
 	}
 
-	read, err := readCommitted(ctx, topic, 2)
+	read, err := t.readCommitted(ctx, topic, 2)
 	if err := errors.Join(err, expect("committed records", read, []string{"0 first", "4 last"})); err != nil {
 		return 0, err
 	}
 	err = eventually(func() error {
-		offsets, err := f.admin.FetchOffsets(ctx, topic)
-		offset, _ := offsets.Lookup(topic, 0)
-		return errors.Join(err, expect("the group's offset", offset.At, int64(1)))
+		offset, err := t.groupOffset(ctx, topic)
+		return errors.Join(err, expect("the group's offset", offset, int64(1)))
 	})
-	return 3, errors.Join(err, f.Delete(ctx, topic))
+	return 3, errors.Join(err, m.client.Delete(ctx, topic))
 }
 
-func transact(ctx context.Context, topic string) error {
+// transact reads the first record twice, because the abort takes the group back to it. franz-go commits offsets in a
+// transaction only as a member of their group.
+func (f *franz) transact(ctx context.Context, topic string) error {
 	session, err := kgo.NewGroupTransactSession(
 		kgo.SeedBrokers(bootstrap...), kgo.MetadataMinAge(100*time.Millisecond), kgo.FetchMaxWait(200*time.Millisecond),
 		kgo.TransactionalID(topic), kgo.DefaultProduceTopic(topic),
@@ -67,7 +79,7 @@ func transact(ctx context.Context, topic string) error {
 	return nil
 }
 
-func readCommitted(ctx context.Context, topic string, count int) ([]string, error) {
+func (f *franz) readCommitted(ctx context.Context, topic string, count int) ([]string, error) {
 	client, err := newKgo(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if err != nil {
 		return nil, err
@@ -84,4 +96,10 @@ func readCommitted(ctx context.Context, topic string, count int) ([]string, erro
 		}
 	}
 	return read, nil
+}
+
+func (f *franz) groupOffset(ctx context.Context, topic string) (int64, error) {
+	offsets, err := f.admin.FetchOffsets(ctx, topic)
+	offset, _ := offsets.Lookup(topic, 0)
+	return offset.At, err
 }
