@@ -61,7 +61,7 @@ fn is_drained(servers: &Servers, id: u32) -> Result<(), String> {
 }
 
 /// Runs the CLI against a node, and gives what it says; it must succeed.
-fn said(servers: &Servers, node: u32, arguments: &[&str]) -> String {
+pub fn said(servers: &Servers, node: u32, arguments: &[&str]) -> String {
     told(servers, node, arguments).unwrap_or_else(|failed| panic!("{failed}"))
 }
 
@@ -76,7 +76,7 @@ fn told(servers: &Servers, node: u32, arguments: &[&str]) -> Result<String, Stri
 }
 
 /// How many partitions a node has a replica of.
-fn replicas(servers: &Servers, node: u32) -> usize {
+pub fn replicas(servers: &Servers, node: u32) -> usize {
     let server = servers.nodes.iter().find(|server| server.id == node).expect("a node");
     let (_, text) = http::ask(server.admin(), "/v1/partitions");
     serde_json::from_str::<Vec<Value>>(&text).expect("JSON").len()

@@ -1,5 +1,6 @@
 //! A rolling restart under real producers: each of three nodes is stopped once that is safe, hands over its
 //! leaderships, and restarts. Clients see only errors that they handle themselves, and no record is lost.
+//! With their default retries, kafka-go and Sarama see no error either, also during a rebalance.
 //! The Helm chart's preStop hook keeps the majority when Kubernetes tells pods to stop while another is down.
 
 use std::fs;
@@ -10,9 +11,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use harness::load::Load;
-use harness::{Servers, binary, count, http, repository, silence_max};
+use harness::program::Program;
+use harness::{PORTS, Servers, binary, count, free_ports, http, repository, silence_max};
 use serde_json::Value;
 
+use crate::operating::{replicas, said};
 use crate::{alone, within};
 
 /// Between the bursts of a producer.
@@ -45,6 +48,50 @@ fn three_nodes_are_restarted_in_turn_and_clients_see_no_error() {
     }
     let pause = load.finish();
     assert!(pause < silence_max(), "a producer waited for {pause:?}");
+}
+
+/// The program writes each step and each error of a producer to stderr, with the time.
+#[test]
+#[ignore = "test-long: needs go"]
+fn default_go_producers_see_no_error_in_rolling_restarts_and_a_rebalance() {
+    let _room = alone();
+    let mut servers = Servers::at(free_ports(4 * PORTS), 4, 3, &[]);
+    let newcomer = servers.nodes.pop().expect("a fourth node");
+    servers.start_all();
+    servers.ready_within(READY_WITHIN);
+
+    let mut command = Command::new(repository().join("tests/clients/run"));
+    command.arg("--maintenance").env("FLOTILLA_BOOTSTRAP", servers.bootstrap()).env("FLOTILLA_RF", "3");
+    let mut producers = Program::start(&mut command);
+    let first = producers.line().expect("the producers say that they have begun");
+    assert!(first.starts_with("producing "), "{first}");
+
+    for round in 1..=3 {
+        producers.ask("await writes");
+        for id in 1..=3 {
+            await_safe(&servers, id);
+            producers.ask(&format!("round {round}: node {id} gets SIGTERM"));
+            servers.node(id).terminate();
+            producers.ask(&format!("round {round}: node {id} has exited, and starts again"));
+            servers.start(id);
+            servers.ready_within(READY_WITHIN);
+            producers.ask(&format!("round {round}: node {id} is ready"));
+        }
+    }
+
+    // Three nodes have a replica of every partition each, so only a fourth gives the rebalance replicas to move.
+    producers.ask("node 4 joins");
+    servers.nodes.push(newcomer);
+    servers.start(4);
+    servers.ready_within(READY_WITHIN);
+    producers.ask("await writes");
+    producers.ask("the rebalance begins");
+    said(&servers, 1, &["rebalance", "apply", "--watch"]);
+    producers.ask("the rebalance has ended");
+    assert!(replicas(&servers, 4) > 0, "the rebalance has moved nothing to node 4");
+
+    producers.ask("await writes");
+    producers.finish();
 }
 
 #[test]
