@@ -130,6 +130,12 @@ fn every_client_consumes_as_a_group() {
     all_pass(&["--group"]);
 }
 
+#[test]
+#[ignore = "test-all: needs go"]
+fn a_trace_continues_from_a_kafka_producer_to_an_amqp_consumer() {
+    all_pass(&["opentelemetry"]);
+}
+
 /// FLOTILLA_LONG=1: twenty members, at the intervals that a cluster has by default.
 #[test]
 #[ignore = "test-all: slow"]

@@ -4,7 +4,7 @@
 // `clients go-redis` works with streams, `clients nats-go` with subjects, streams and buckets.
 // `clients member ...` is a member of a group, for python/group.py; `clients login CLIENT` serves `run --login`,
 // `clients closing` serves `run --closing`, and `clients share-worker` serves python/share_workers.py.
-// `clients maintenance` writes with 80 producers through planned restarts.
+// `clients maintenance` writes with 80 producers through planned restarts, and `clients opentelemetry` follows a trace.
 // Reads FLOTILLA_BOOTSTRAP, FLOTILLA_RF, FLOTILLA_RECORDS and FLOTILLA_LONG.
 
 package main
@@ -16,7 +16,7 @@ import (
 	"sort"
 )
 
-const usage = "usage: clients kafka-go | franz-go | sarama | wire | amqp091-go | streadway | go-redis | nats-go | failover kafka-go|franz-go|sarama [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go|sarama GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | login CLIENT | closing | queue-kill | maintenance | reassign TOPIC NODE,..."
+const usage = "usage: clients kafka-go | franz-go | sarama | wire | amqp091-go | streadway | go-redis | nats-go | opentelemetry | failover kafka-go|franz-go|sarama [--seconds N] [--rate N] [--partitions N] [--producers N] | member kafka-go|franz-go|sarama GROUP TOPIC PROTOCOL | share-worker GROUP TOPIC | login CLIENT | closing | queue-kill | maintenance | reassign TOPIC NODE,..."
 
 func main() {
 	if len(os.Args) < 2 {
@@ -35,6 +35,8 @@ func main() {
 		os.Exit(streamCommand())
 	case "nats-go":
 		os.Exit(natsCommand())
+	case "opentelemetry":
+		os.Exit(tracingCommand())
 	case "queue-kill":
 		os.Exit(queueKillCommand())
 	case "login":
