@@ -19,6 +19,7 @@ mod redis;
 mod shares;
 mod streams;
 mod transaction_queues;
+mod watermill;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
