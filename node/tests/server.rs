@@ -8,6 +8,7 @@ mod nats;
 mod queues;
 mod redis;
 mod released;
+mod repeats;
 mod strict;
 mod support;
 mod throttled;

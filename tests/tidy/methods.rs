@@ -12,7 +12,7 @@ const METHODS_MAX: usize = 60;
 const LARGE_TYPES: &[(&str, usize)] = &[
     ("core::access::Access", 70),
     ("core::cluster::Cluster", 156),
-    ("core::groups::Groups", 96),
+    ("core::groups::Groups", 95),
     ("core::groups::coordinator::Coordinator", 73),
     ("core::log::Log", 63),
     ("core::queues::Queues", 112),

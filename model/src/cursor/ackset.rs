@@ -41,6 +41,8 @@ pub struct AckSet {
     due: Times,
     expiry: Times,
     outbox: outbox::Outbox,
+    /// See [`Command::Delivered`].
+    delivered: Option<Ranges>,
     touched: BTreeSet<Key>,
     /// Bytes of the log's budget that its stream and named cursors take.
     reserved: usize,
@@ -79,6 +81,11 @@ impl AckSet {
         self.take_rows(rows);
     }
 
+    /// The record of [`Command::Delivered`], while a leadership transfer is in progress.
+    pub fn delivered(&self) -> Option<&Ranges> {
+        self.delivered.as_ref()
+    }
+
     pub(crate) fn reserve(&mut self, bytes: usize) {
         self.reserved = bytes;
     }
@@ -98,6 +105,11 @@ impl AckSet {
             Command::LogStart(start) => self.move_start(start)?,
             Command::Configure(config) => {
                 self.config = config;
+                0
+            }
+            Command::Delivered(ranges) => {
+                self.delivered = ranges;
+                self.touched.insert(Key::Delivered);
                 0
             }
         };

@@ -3,7 +3,7 @@
 //! Invariant: the level of a released command never changes.
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use super::Level::{self, V1, V3, V4, V5, V6};
+use super::Level::{self, V1, V3, V4, V5, V6, V7};
 use crate::command::Tag;
 use crate::controller::features::{SHARE_VERSION, TRANSACTION_VERSION};
 use crate::controller::quotas::{QuotaChange, QuotaKey};
@@ -279,6 +279,7 @@ impl ackset::Command {
             | Self::Seek { .. }
             | Self::LogStart(_)
             | Self::Configure(_) => V1,
+            Self::Delivered(_) => V7,
             Self::Settle(settlements) => highest(settlements.iter().map(|settlement| settlement.verdict.level())),
         }
     }

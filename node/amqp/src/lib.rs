@@ -72,7 +72,13 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
     let orphans = Arc::new(Semaphore::new(rooms.config().limits.request_memory_bytes / ORPHANS_PART));
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone(), needs_log: true };
+    let listening = ClientListener {
+        listener,
+        label: LISTENER,
+        cluster: rooms.cluster.clone(),
+        needs_log: true,
+        stop_delay: std::time::Duration::ZERO,
+    };
     let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);

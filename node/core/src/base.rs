@@ -144,6 +144,23 @@ impl Base {
         Leader { node: found.node.filter(|_| !self.is_majority_down(group)), epoch: epoch_of(found.term) }
     }
 
+    /// Like [`Self::leader`], but names the former leader during a transfer, as Kafka does. Some Kafka clients retry a
+    /// write that a former leader rejects, but fail a write to a partition without a leader.
+    pub fn leader_or_former(&self, group: GroupId) -> Leader {
+        let leader = self.leader(group);
+        if leader.node.is_some() || self.is_majority_down(group) {
+            return leader;
+        }
+        self.router
+            .former_leader(group)
+            .map_or(leader, |former| Leader { node: former.node, epoch: epoch_of(former.term) })
+    }
+
+    /// Whether another node would take over leaderships from this one.
+    pub fn has_successor(&self) -> bool {
+        self.router.heard_nodes().into_iter().any(|node| self.router.takes_leaderships(node))
+    }
+
     /// Whether so many voters of `group` are down or lost that it can have no leader.
     pub fn is_majority_down(&self, group: GroupId) -> bool {
         majority::is_lacking(self, group, |node| self.router.is_down(node))

@@ -158,7 +158,7 @@ pub use reports::queue_view::QueueConsumer;
 pub use share_group::gateway::{ShareGroupGateway, ShareOutcome};
 pub use share_group::leader::fetch::AcquireRequest;
 pub use stream::gateway::keyed::FoundKey;
-pub use stream::gateway::{NewEntry, StreamError, StreamGateway};
+pub use stream::gateway::{NewEntry, StreamError, StreamGateway, Unavailability, without_count};
 pub use stream::subscription::{HeaderFilter, StreamSubscriptionSpec, SubscriptionStart};
 pub use types::*;
 pub use wait_queue::gateway::{WaitQueueGateway, Waiter};

@@ -133,8 +133,7 @@ impl Keys {
     }
 
     /// Deletes the string `found` if it passes `test`, and reads the key again whenever another change comes first.
-    /// Returns the deleted record, or `None` if the string is absent, fails the test, or was already gone when the
-    /// request was retried.
+    /// Returns the deleted record, or `None` if the string is absent or fails the test.
     async fn delete_found(
         &self,
         key: &str,
@@ -143,8 +142,8 @@ impl Keys {
     ) -> Result<Option<FoundKey>, KeyError> {
         for _ in 0..ATTEMPTS_MAX {
             let Some(string) = found.filter(|string| test.holds(Some(&string.value[..]))) else { return Ok(None) };
-            if let Some(is_deleted) = self.streams.erase_found(&string).await? {
-                return Ok(is_deleted.then_some(string));
+            if self.streams.erase_found(&string).await? {
+                return Ok(Some(string));
             }
             found = self.find_string(key, test != ValueTest::Always).await?;
         }

@@ -46,6 +46,8 @@ pub struct ClientListener {
     pub cluster: Cluster,
     /// Whether every client needs a replicated log, so that a node that is out of service rejects new connections.
     pub needs_log: bool,
+    /// How long a connection may go on reading requests after the node has begun to stop.
+    pub stop_delay: Duration,
 }
 
 impl ClientListener {
@@ -104,9 +106,10 @@ impl ClientListener {
             open.set(i64::try_from(connections.len()).unwrap_or(i64::MAX));
         }
         let listener = self.label.listener;
+        let stop_timeout = self.stop_delay + STOP_GRACE;
         drop(self);
         let finish = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(STOP_GRACE, finish).await.is_err() {
+        if tokio::time::timeout(stop_timeout, finish).await.is_err() {
             tracing::info!(connections = connections.len(), listener, "closing connections that are still busy");
             connections.shutdown().await;
         }

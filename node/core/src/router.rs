@@ -12,6 +12,7 @@ mod liveness;
 pub mod partition;
 mod pause;
 pub mod shard;
+mod transfers;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ pub use inbox::{AppendJob, Committed, Inbox, Refused};
 pub use leads::{Leads, Led};
 pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};
+pub use transfers::{PlannedTransfer, Transfers};
 pub use verdict::{NodeFault, ProgressReport, Verdict, Verdicts};
 
 /// A reader of [`Router::changes`] that falls further behind gets a lag error.
@@ -216,13 +218,8 @@ impl Router {
         }
     }
 
-    /// Whether another node that lives says that it leads `group`.
-    pub fn is_led_elsewhere(&self, group: GroupId) -> bool {
-        self.claim(group).is_some()
-    }
-
-    /// The newest claim of a living node to lead `group`.
-    fn claim(&self, group: GroupId) -> Option<Leadership> {
+    /// The newest claim of another living node to lead `group`.
+    pub fn claim(&self, group: GroupId) -> Option<Leadership> {
         let peers = self.peers.read();
         let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
         let claims = living
@@ -239,6 +236,18 @@ impl Router {
             _ => claimed,
         };
         Leadership { node: best.node.filter(|node| self.is_alive(*node)), term: best.term }
+    }
+
+    /// The live node that has just given up leading `group`, with its term.
+    pub fn former_leader(&self, group: GroupId) -> Option<Leadership> {
+        if let Some(local) = self.local(group).filter(|local| local.transfers().is_planned()) {
+            return Some(Leadership { node: Some(self.node), term: local.role().term.saturating_sub(1) });
+        }
+        let peers = self.peers.read();
+        let living = peers.iter().filter(|(_, peer)| peer.lives(self.dead_after));
+        let former =
+            living.filter_map(|(node, peer)| Some(Leadership { node: Some(*node), term: peer.last_term(group)? }));
+        former.max_by_key(|former| former.term)
     }
 
     fn role(&self, group: GroupId) -> Option<Role> {

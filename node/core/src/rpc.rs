@@ -16,6 +16,7 @@ pub mod mirrors;
 pub mod questions;
 pub mod queues;
 pub mod recovery;
+pub(crate) mod repeats;
 pub mod requests;
 pub mod security;
 pub mod streams;

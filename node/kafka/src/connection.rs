@@ -1,6 +1,7 @@
 //! One client connection: a read loop and a write loop in one task. Requests run and are answered in order, except that
-//! consecutive produces run together, so that they are replicated at once. Invariants: memory is taken from the node's
-//! budget before it is filled; a deadline closes a stalled connection.
+//! consecutive produces run together, so that they are replicated at once. Only the first batch of a producer is
+//! awaited (`refusals.rs`).
+//! Invariants: memory is taken from the node's budget before it is filled; a deadline closes a stalled connection.
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use node_core::listening::RequestPermit;
 use node_core::metrics::ApiLabel;
 use node_core::seams::{Stop, Stream};
 use node_core::shares::SessionEnd;
+use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -22,6 +24,7 @@ use wire::sasl::LOGIN_BYTES_MAX;
 
 use super::answer::{Answer, Error};
 use super::login::{self, Login};
+use super::refusals::Refusals;
 use super::response::Response;
 use super::table::Request;
 use super::{Client, LISTENER, Shared, throttle};
@@ -76,10 +79,11 @@ type Answered = (Job, Result<Option<Response>, Error>);
 
 impl Pipeline {
     /// Starts the requests that may run, in order.
-    fn begin(&mut self) {
+    fn begin(&mut self, refusals: &Mutex<Refusals>) {
         let in_front = self.jobs.front().map(|job| job.api);
         while let Some(job) = self.jobs.get_mut(self.begun) {
-            if self.begun > 0 && (in_front, job.api) != (Some(ApiKey::Produce), ApiKey::Produce) {
+            let are_produces = (in_front, job.api) == (Some(ApiKey::Produce), ApiKey::Produce);
+            if self.begun > 0 && (!are_produces || refusals.lock().awaits_new_producer) {
                 break;
             }
             self.begun += 1;
@@ -132,7 +136,8 @@ async fn converse(
     let access = &shared.rooms.access;
     let mut stopped = std::pin::pin!(async {
         stop.stopped().await;
-        timeout(FIRST_REQUEST, client.answered.wait()).await
+        let _or_silent = timeout(FIRST_REQUEST, client.answered.wait()).await;
+        shared.rooms.has_successor() && client.polls.outwait().await
     });
     let open_timeout = if access.switches().requires_login() { access.open_timeout(login::WITHIN) } else { IDLE };
     let (stream, mut caller) = tokio::select! {
@@ -165,7 +170,10 @@ async fn converse(
         refusal = revoked => Err(refusal.into()),
         written = &mut write => written.inspect_err(show_refusal),
         no_more = &mut read => drain(client, &mut write, no_more.inspect_err(show_refusal)).await,
-        _ = stopped => {
+        closes_at_once = stopped => {
+            if closes_at_once {
+                return Ok(());
+            }
             drop(read);
             drain(client, &mut write, Ok(())).await
         }
@@ -318,7 +326,7 @@ async fn write_responses(
 ) -> Result<(), Error> {
     let mut pipeline = Pipeline::default();
     loop {
-        pipeline.begin();
+        pipeline.begin(&client.refusals);
         let has_room = pipeline.jobs.len() < PIPELINE_DEPTH;
         let is_empty = pipeline.jobs.is_empty();
         tokio::select! {
@@ -408,7 +416,7 @@ mod tests {
     }
 
     fn begun(pipeline: &mut Pipeline) -> usize {
-        pipeline.begin();
+        pipeline.begin(&Mutex::default());
         pipeline.jobs.iter().filter(|job| matches!(job.stage, Stage::Begun(_))).count()
     }
 

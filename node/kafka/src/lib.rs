@@ -33,6 +33,7 @@ mod api;
 mod connection;
 mod errors;
 mod login;
+mod polls;
 mod redirects;
 mod refusals;
 mod response;
@@ -77,7 +78,8 @@ pub fn door(context: DoorContext) -> Task {
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, extras: Extras, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let shared = Arc::new(Shared::new(rooms.clone(), &extras, budget));
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster, needs_log: true };
+    let stop_delay = polls::WAIT_MAX;
+    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster, needs_log: true, stop_delay };
     let connection = |mut stream: Stream, registered: RegisteredConnection| {
         let _dropped_by_the_listener = registered.outage().note_log_use();
         let client = Client::new(&shared.rooms, &mut stream, &registered);
@@ -138,6 +140,7 @@ struct Client {
     closed: SetOnce<()>,
     refusals: parking_lot::Mutex<refusals::Refusals>,
     redirects: parking_lot::Mutex<redirects::Redirects>,
+    polls: polls::MetadataPolls,
     /// Who is being served; `None` until the client has logged in, or a request has passed without a login.
     served: parking_lot::Mutex<Option<Arc<Caller>>>,
     /// The number of changes of security at the last heartbeat of the consumer protocol.
@@ -159,6 +162,7 @@ impl Client {
             closed: SetOnce::new(),
             refusals: Default::default(),
             redirects: Default::default(),
+            polls: Default::default(),
             served: Default::default(),
             assigned_under: Default::default(),
         }

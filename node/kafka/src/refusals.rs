@@ -1,6 +1,12 @@
-//! The partitions for which a connection was lately told to send a batch again. Batches that were on their way behind
-//! it get the same answer. Appended, they would overtake it; called out of order, they would make librdkafka raise its
-//! epoch and send batches of unknown outcome as new ones. Bounded by `PARTITIONS_MAX`.
+//! The partitions for which a connection was told to send a batch again. Batches that were on their way behind it get
+//! the same answer. Appended, they would overtake it; called out of order, they would make librdkafka raise its epoch
+//! and send batches of unknown outcome as new ones.
+//!
+//! A partition keeps the order of a producer that it knows, but accepts any sequence number from a *new* producer. If
+//! it stored that producer's second batch first, librdkafka would report the refused first batch as delivered too.
+//!
+//! Invariants: no batch of a new producer overtakes a refused one, however late it arrives. The connection closes
+//! rather than forget such a gap, and its client then sends all unacknowledged batches again in order.
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -15,8 +21,8 @@ use wire::kafka::{ErrorCode, Uuid};
 use super::errors::KafkaError;
 
 const PARTITIONS_MAX: usize = 10_000;
-/// How long after a refusal is answered a batch may still have been sent before its client read it. Shorter than
-/// clients wait before they retry.
+/// How long after a refusal every batch for its partition is refused too. This is shorter than clients wait before they
+/// retry, and keeps the order of most batches that have no sequence numbers. No guarantee depends on it.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
 /// The answers whose cause may have passed by the next batch.
 const PASSING: [ErrorCode; 7] = [
@@ -75,27 +81,82 @@ impl Refused {
     }
 }
 
-/// A transactional batch that its client has been told to retry.
-struct Unacknowledged {
+/// The last batch of a partition that an idempotent producer has to send again.
+struct Gap {
     failure: Failure,
+    producer: (i64, i16),
     next_sequence: i32,
+}
+
+#[derive(Default)]
+struct Gaps(BTreeMap<Key, Gap>);
+
+impl Gaps {
+    /// Forgets the partition's gap, and returns its failure if `batch` directly follows it. Any other batch shows that
+    /// the client has read the failure.
+    fn take(&mut self, key: Key, batch: &BatchFacts) -> Option<Failure> {
+        let gap = self.0.remove(&key)?;
+        let follows =
+            gap.producer == (batch.producer_id, batch.producer_epoch) && gap.next_sequence == batch.base_sequence;
+        follows.then_some(gap.failure)
+    }
+
+    fn note(&mut self, key: Key, batch: &BatchFacts, failure: &Failure) {
+        if PASSING.contains(&failure.refusal.code) {
+            let producer = (batch.producer_id, batch.producer_epoch);
+            let next_sequence = batch.base_sequence.wrapping_add(batch.record_count) & i32::MAX;
+            self.0.insert(
+                key,
+                Gap { failure: Failure { is_repeated: true, ..failure.clone() }, producer, next_sequence },
+            );
+        }
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Refusals {
     recent: BTreeMap<Key, Refused>,
-    unacknowledged: BTreeMap<Key, Unacknowledged>,
+    /// The gaps in the order in which batches are appended.
+    unappended: Gaps,
+    /// The gaps in the order in which transactional batches are acknowledged.
+    unacknowledged: Gaps,
+    /// Whether the outcome of a new producer's batch is still open. No later request may begin until it is known.
+    pub(super) awaits_new_producer: bool,
 }
 
 impl Refusals {
-    /// Call it once for each request.
-    pub(super) fn make_room(&mut self) {
+    /// Call it once for each request. Returns false if the connection has too many gaps to continue.
+    pub(super) fn make_room(&mut self) -> bool {
         if self.recent.len() >= PARTITIONS_MAX {
             self.recent.retain(|_, refused| refused.is_fresh());
         }
+        self.unappended.0.len().max(self.unacknowledged.0.len()) < PARTITIONS_MAX
     }
 
-    /// Queues a batch with `append`, unless it follows one that its client has yet to send again.
+    /// Like [`Self::unless_behind`], for the batch of a new producer.
+    pub(super) fn unless_behind_gap<T>(
+        &mut self,
+        key: Key,
+        batch: &BatchFacts,
+        append: impl FnOnce() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let queued = match self.unappended.take(key, batch).filter(|_| !planted::is(Bug::GapForgotten)) {
+            Some(failure) => Err(failure),
+            None => self.unless_behind(key, append),
+        };
+        match &queued {
+            Ok(_) => self.awaits_new_producer = true,
+            Err(failure) => self.unappended.note(key, batch, failure),
+        }
+        queued
+    }
+
+    /// Records the failure of a batch in a request for which the connection has waited.
+    pub(super) fn note_gap(&mut self, key: Key, batch: &BatchFacts, failure: &Failure) {
+        self.unappended.note(key, batch, failure);
+    }
+
+    /// Queues a batch with `append`, unless another batch for its partition has just been refused.
     pub(super) fn unless_behind<T>(
         &mut self,
         key: Key,
@@ -138,20 +199,11 @@ impl Refusals {
         batch: &BatchFacts,
         outcome: Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let preceding = self.unacknowledged.remove(&key).filter(|last| last.next_sequence == batch.base_sequence);
-        let failure = match (outcome, preceding) {
+        let failure = match (outcome, self.unacknowledged.take(key, batch)) {
             (Ok(appended), None) => return Ok(appended),
-            (Ok(_), Some(preceding)) => preceding.failure,
-            (Err(failure), _) => failure,
+            (Ok(_), Some(failure)) | (Err(failure), _) => failure,
         };
-
-        if PASSING.contains(&failure.refusal.code) {
-            if self.unacknowledged.len() >= PARTITIONS_MAX {
-                self.unacknowledged.pop_first();
-            }
-            let next_sequence = batch.base_sequence.wrapping_add(batch.record_count) & i32::MAX;
-            self.unacknowledged.insert(key, Unacknowledged { failure: failure.clone(), next_sequence });
-        }
+        self.unacknowledged.note(key, batch, &failure);
         Err(failure)
     }
 
@@ -202,6 +254,34 @@ mod tests {
         let third = refusals.unless_behind(KEY, || failed(NotLeaderOrFollower));
         assert_eq!(code(refusals.answer(KEY, failed(OutOfOrderSequenceNumber))), NotLeaderOrFollower);
         assert_eq!(code(refusals.answer(KEY, third)), NotLeaderOrFollower);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_producer_fills_its_gap_first_or_gives_it_up() {
+        let mut refusals = Refusals::default();
+        let mut send = async |base_sequence: i32, outcome: Result<(), Failure>| {
+            tokio::time::advance(Duration::from_secs(3_600)).await;
+            let batch = BatchFacts { base_sequence, ..model::record::sample_facts(2, 0) };
+            let queued = refusals.unless_behind_gap(KEY, &batch, || outcome);
+            code(refusals.answer(KEY, queued))
+        };
+        for resent in [0, 2] {
+            send(0, failed(NotLeaderOrFollower)).await;
+            assert_eq!([send(2, Ok(())).await, send(4, Ok(())).await], [NotLeaderOrFollower; 2]);
+            assert_eq!(send(resent, Ok(())).await, ErrorCode::None);
+        }
+        assert!(refusals.awaits_new_producer);
+    }
+
+    #[test]
+    fn a_connection_with_too_many_gaps_cannot_continue() {
+        let mut refusals = Refusals::default();
+        let failure = failed(NotLeaderOrFollower).unwrap_err();
+        for key in 0..PARTITIONS_MAX as u64 {
+            assert!(refusals.make_room());
+            refusals.note_gap(Key(key), &model::record::sample_facts(1, 0), &failure);
+        }
+        assert!(!refusals.make_room());
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
         image,
         alive,
         unreachable,
-        leader: move |group| rooms.leader(group),
+        leader: move |group| rooms.leader_or_former(group),
         behind: Box::new(move |group| lag.cluster.behind(group)),
     }
 }

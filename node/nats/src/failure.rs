@@ -40,6 +40,10 @@ impl Failure {
         Self::new(503, UNAVAILABLE, description)
     }
 
+    pub fn no_controller() -> Self {
+        Self::unavailable("this node cannot reach the controller")
+    }
+
     pub fn no_stream() -> Self {
         Self::new(404, NO_STREAM, "stream not found")
     }

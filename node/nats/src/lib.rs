@@ -68,7 +68,13 @@ pub fn door(context: DoorContext) -> Task {
 
 /// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone(), needs_log: false };
+    let listening = ClientListener {
+        listener,
+        label: LISTENER,
+        cluster: rooms.cluster.clone(),
+        needs_log: false,
+        stop_delay: std::time::Duration::ZERO,
+    };
     let api = |name| rooms.cluster.metrics().api(LISTENER, name);
     let apis =
         Apis { publish: api("publish"), ack: api("ack"), pull: api("consumer_next"), direct_get: api("direct_get") };

@@ -1,7 +1,7 @@
 //! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
 use model::stream::{IdRefusal, StreamRefusal};
 use node_core::access::Forbidden;
-use node_core::delivery::StreamError;
+use node_core::delivery::{StreamError, Unavailability};
 use node_core::queues::{KeyError, TopologyFailure};
 use node_core::subjects::ChannelError;
 
@@ -13,7 +13,7 @@ pub const WRONG_LOGIN: &str = "WRONGPASS invalid username-password pair or user 
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The text of an error reply, which begins with its code. Nothing has changed.
+    /// The text of an error reply, which begins with its code. Nothing has changed, unless the text says so.
     Refused(String),
     /// As `Refused`, for a sound command that lacks a right, disk space or room below a bound. Redis would have run it,
     /// or none of its transaction, so the later changes of a transaction do not run.
@@ -92,6 +92,8 @@ impl From<StreamError> for Failure {
                  acknowledge entries with XACK first",
             ),
             StreamError::Forbidden(forbidden) => forbidden.into(),
+            // Many clients would send the command again after a closed connection, and return the second reply.
+            StreamError::Unavailable(Unavailability::ResultLost) => Self::err(error),
             StreamError::Unavailable(_) => Self::Unavailable(error.to_string()),
             other => Self::denied(other),
         }

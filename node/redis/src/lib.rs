@@ -67,7 +67,13 @@ pub fn door(context: DoorContext) -> Task {
 
 /// Serves Redis clients on `listener` until `stop`; returns once every connection is closed.
 pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster.clone(), needs_log: false };
+    let listening = ClientListener {
+        listener,
+        label: LISTENER,
+        cluster: rooms.cluster.clone(),
+        needs_log: false,
+        stop_delay: std::time::Duration::ZERO,
+    };
     let steps = rooms.cluster.config().limits.request_memory_bytes / transactions::PART_OF_ALL / input::STEP_BYTES;
     let shared = Arc::new(Shared {
         rooms,

@@ -118,7 +118,9 @@ async fn a_node_catches_up_after_all_voters_were_replaced() {
         nodes.push(world.start(node).await);
         ready(nodes[2].rooms()).await;
         let controller = nodes[2].rooms().cluster.rafts().remove(0);
-        eventually("the new replica votes", || controller.status_now().voters.contains(&controller.replica())).await;
+        // A joint configuration still needs two of the old voters.
+        let has_replaced = || controller.metrics().voter_sets.iter().all(|set| set.contains(&controller.replica()));
+        eventually("the new replica has replaced the old one", has_replaced).await;
     }
     ready(world.start(4).await.rooms()).await;
 }

@@ -100,6 +100,44 @@ async fn a_dead_node_leaves_the_metadata_and_its_partitions() {
     assert!(!partition.isr_nodes.contains(&leader_id) && partition.replica_nodes.len() == 3);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_partition_has_a_leader_while_a_node_stops() {
+    let mut nodes = start_three().await;
+    nodes[0].topic("t", 24).await;
+    for node in &nodes {
+        node.led("t").await;
+    }
+    let mut clients = [nodes[0].client().await, nodes[1].client().await];
+    let stopping = tokio::spawn(nodes.remove(2).running.stop());
+    while !stopping.is_finished() {
+        for client in &mut clients {
+            let leaders = leaders(client, "t").await;
+            assert!(!leaders.contains(&-1), "{leaders:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_node_names_the_new_leaders_to_a_polling_client_and_then_fails_a_poll() {
+    let mut nodes = start_three().await;
+    nodes[0].topic("t", 6).await;
+    let all = MetadataRequest { topics: None, ..Default::default() };
+    let mut client = nodes[2].client().await;
+    client.call(12, &all).await;
+
+    let stopping = nodes.remove(2);
+    let address = stopping.kafka;
+    let stopped = tokio::spawn(stopping.running.stop());
+    until("the closed listener", async || tokio::net::TcpStream::connect(address).await.err()).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let metadata = client.call(12, &all).await;
+    assert!(metadata.topics[0].partitions.iter().all(|partition| matches!(partition.leader_id, 1 | 2)), "{metadata:?}");
+
+    client.send(12, &all).await;
+    assert!(client.is_closed().await);
+    stopped.await.unwrap();
+}
+
 /// The leaders of all partitions of a topic, as Metadata names them now.
 async fn leaders(client: &mut Client, topic: &str) -> Vec<i32> {
     let metadata = client.call(12, &ask_for(topic, false)).await;

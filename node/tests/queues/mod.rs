@@ -3,6 +3,7 @@ mod deadlines;
 mod history;
 pub mod named;
 mod order;
+mod transfers;
 mod unused;
 mod verbs;
 
@@ -43,7 +44,7 @@ pub fn message(text: &str) -> Message {
         ignores_cc: false,
     };
     let batch = content.to_batch(1).expect("a small message");
-    Message { batch, options: PublishOptions::default(), unconfirmed: false }
+    Message { batch, options: PublishOptions::default(), unconfirmed: false, allows_duplicate: false }
 }
 
 pub fn says(options: PublishOptions, text: &str) -> Message {

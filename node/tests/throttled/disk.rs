@@ -104,6 +104,30 @@ async fn kafka_producers_are_rejected_after_a_warning_and_tombstones_pass() {
 }
 
 #[tokio::test]
+async fn a_new_producers_tombstone_does_not_overtake_its_rejected_record() {
+    let node = start().await;
+    node.topic("shop.table", 1).await;
+    let mut client = node.client().await;
+    set_config(&mut client, (2, "shop.table"), &[("cleanup.policy", "compact")]).await;
+    exhaust(&node, shop()).await;
+    let mut send = async |sequence: i32, value: Option<&[u8]>| {
+        // Longer than any request is held back for its age alone.
+        sleep(Duration::from_millis(200)).await;
+        let mut builder = BatchBuilder::new(Compression::None).producer(7, 0, sequence);
+        builder.push(1, Some(b"key"), value);
+        let response = client.call(9, &produce("shop.table", 0, builder.build().unwrap())).await;
+        (produced(&response).error_code, produced(&response).base_offset)
+    };
+    let rejected = (ErrorCode::KafkaStorageError.code(), -1);
+    assert_eq!([send(0, Some(b"value")).await, send(1, None).await], [rejected; 2]);
+
+    set(&node, shop(), KEY, None).await;
+    until_reached(&node, false).await;
+    assert_eq!(send(2, Some(b"value")).await, rejected);
+    assert_eq!([send(0, Some(b"value")).await, send(1, None).await], [(0, 0), (0, 1)]);
+}
+
+#[tokio::test]
 async fn a_kafka_producer_without_acks_is_blocked_alone_and_loses_nothing() {
     let node = start().await;
     node.topic("shop.orders", 1).await;

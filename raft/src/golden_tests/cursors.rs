@@ -54,6 +54,7 @@ fn commands_of_one_cursor() {
             Seek: Command::Seek { to: -1 };
             LogStart: Command::LogStart(300);
             Configure: Command::Configure(config());
+            Delivered: Command::Delivered(Some(ranges())), Command::Delivered(None);
         });
         variants!(golden, Verdict {
             Accept: Verdict::Accept;

@@ -126,6 +126,7 @@ fn rows_of_cursors() {
             Failures: Key::Failures(300);
             Dead: Key::Dead(300);
             Last: Key::Last(PLACE);
+            Delivered: Key::Delivered;
         });
     });
 }
@@ -145,6 +146,7 @@ fn values_of_cursors() {
             Block: Value::Block(block);
             Number: Value::Number(300);
             Dead: Value::Dead(dead.clone()), Value::Dead(Dead { letters: None, ..dead });
+            Ranges: Value::Ranges(ackset::Ranges::of([(0, 5), (300, 301)]));
         });
         variants!(golden, Chunk {
             Runs: Chunk::Runs(vec![(0, 5)]);

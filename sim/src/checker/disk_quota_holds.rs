@@ -7,5 +7,9 @@ pub fn check(history: &History) -> Vec<String> {
     let lost = disk.accepted.difference(&disk.consumed).map(|number| format!("accepted message {number} is lost"));
     let lenient = disk.too_lenient.iter().map(|node| format!("node {node} accepts writes beyond the disk quota"));
     let strict = disk.too_strict.iter().map(|node| format!("node {node} rejects writes to a queue without a quota"));
-    lost.chain(lenient).chain(strict).collect()
+    let mut violations: Vec<String> = lost.chain(lenient).chain(strict).collect();
+    if disk.was_overtaken {
+        violations.push("a batch overtook a rejected one, which librdkafka then reports as delivered".to_owned());
+    }
+    violations
 }

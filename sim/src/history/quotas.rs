@@ -45,6 +45,8 @@ pub struct DiskQuota {
     pub too_lenient: Vec<u32>,
     /// The nodes that kept rejecting the messages of another tenant after healing.
     pub too_strict: Vec<u32>,
+    /// Whether a new Kafka producer's second batch was stored, although the quota had rejected its first.
+    pub was_overtaken: bool,
 }
 
 impl Quotas {

@@ -1,5 +1,6 @@
 //! Two AMQP publishers, one with confirms and one without, fill a queue beyond its disk quota while faults occur.
-//! After healing, each node is probed for the quota. The quota is then removed, and a consumer reads the queue.
+//! After healing, each node is probed for the quota. The quota is then removed between the first two batches of a Kafka
+//! producer, and a consumer reads the queue.
 
 use std::time::Duration;
 
@@ -10,9 +11,15 @@ use node_core::rooms::Rooms;
 use tokio::time::{sleep, timeout};
 use wire::amqp::Properties;
 use wire::amqp::method::{Method, basic, channel, queue};
+use wire::compression::Compression;
+use wire::kafka::ErrorCode;
+use wire::kafka::batch::BatchBuilder;
 
+use super::client::Client;
+use super::produce::{PRODUCE_VERSION, outcome, request};
 use super::queues::client::{Connection, short};
 use super::{PAUSE, SharedHistory, now, probes};
+use crate::history::Partition;
 use crate::operator::RoomCalls;
 use crate::plan::{GRACE, NODES, heal_time};
 
@@ -27,6 +34,9 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_ATTEMPTS: usize = 4;
 /// How long after healing a blocked publisher gives up.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the nodes may take to learn that the quota is removed.
+const QUOTA_DELAY: Duration = Duration::from_secs(3);
+const PRODUCER_ID: i64 = 7;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn run(calls: RoomCalls, history: SharedHistory) {
@@ -79,7 +89,30 @@ async fn fill_and_probe(calls: &RoomCalls, history: &SharedHistory) {
 
     sleep((heal_time() + GRACE).saturating_sub(now())).await;
     join_all((1..=NODES).map(|node| probe(node, history))).await;
+    Box::pin(remove_quota_between_batches(calls, history)).await;
+}
+
+/// Plays a distant idempotent producer, whose second batch is already on its way when the quota rejects the first.
+async fn remove_quota_between_batches(calls: &RoomCalls, history: &SharedHistory) {
+    let mut client = Client::new(NODES, 0);
+    let first = produce(&mut client, 0).await;
     set_quota(calls, None).await;
+    sleep(QUOTA_DELAY).await;
+    let second = produce(&mut client, 1).await;
+
+    let was_rejected = first.is_ok_and(|code| code == ErrorCode::KafkaStorageError.code());
+    history.borrow_mut().streams.quotas.disk.was_overtaken = was_rejected && second.is_ok_and(|code| code == 0);
+}
+
+/// Sends the batch with this sequence number, and returns the error code.
+async fn produce(client: &mut Client, sequence: i32) -> anyhow::Result<i16> {
+    let partition = Partition { topic: CAPPED, index: 0 };
+    let mut batch = BatchBuilder::new(Compression::None).producer(PRODUCER_ID, 0, sequence);
+    batch.push(1, None, Some(b"0"));
+
+    let leader = client.leader(partition).await?;
+    let response = client.call_leader(leader, PRODUCE_VERSION, &request(partition, batch.build()?)).await?;
+    Ok(outcome(&response).0)
 }
 
 async fn probe(node: u32, history: &SharedHistory) {

@@ -79,14 +79,12 @@ impl Producer {
         }
     }
 
-    /// Sends a few batches to one partition until all are acknowledged. A producer's first batch goes alone: an unknown
-    /// producer may begin at any sequence (KIP-360), so a later batch could overtake it.
+    /// Sends a few batches to one partition until all are acknowledged.
     async fn window(&mut self) {
         self.windows += 1;
         let index = (self.windows % self.sequences.len() as u64) as i32;
         let partition = Partition { topic: LEDGER, index };
-        let fresh = self.sequences[index as usize] == 0;
-        let batches = if fresh { 1 } else { 1 + (self.windows / 4 + u64::from(self.number)) % IN_FLIGHT };
+        let batches = 1 + (self.windows / 4 + u64::from(self.number)) % IN_FLIGHT;
         let mut waiting: Vec<_> = (0..batches as usize).map(|slot| self.batch(partition, slot)).collect();
         loop {
             let (asked, end) = (now(), self.history.borrow().acknowledged_end(partition));

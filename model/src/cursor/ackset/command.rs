@@ -43,6 +43,9 @@ pub enum Command {
     LogStart(i64),
     /// Replaces the config.
     Configure(Config),
+    /// Before a leadership transfer, records all messages that may have been delivered so far. `None` deletes that
+    /// record. No leader delivers a message while the record exists.
+    Delivered(Option<Ranges>),
 }
 
 impl Command {

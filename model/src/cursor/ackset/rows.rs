@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::AckSet;
-use super::command::{Config, CursorId};
+use super::command::{Config, CursorId, Ranges};
 use super::outbox::Dead;
 use super::set::Chunk;
 use super::times::Block;
@@ -30,6 +30,8 @@ pub enum Key {
     Dead(i64),
     /// The last number given to a letter to this target.
     Last(CursorId),
+    /// The messages that were delivered before a leadership transfer.
+    Delivered,
 }
 
 impl Key {
@@ -54,6 +56,7 @@ impl Key {
                 out.push(7);
                 out.extend(target.to_be_bytes());
             }
+            Key::Delivered => out.push(8),
         }
     }
 }
@@ -71,6 +74,8 @@ pub enum Value {
     Number(u64),
     /// Of `Dead`.
     Dead(Dead),
+    /// Of `Delivered`.
+    Ranges(Ranges),
 }
 
 /// A row to write or to delete.
@@ -121,6 +126,7 @@ impl AckSet {
             Key::Failures(offset) => self.failures.get(&offset).map(|count| Value::Number(u64::from(*count))),
             Key::Dead(offset) => self.outbox.dead.get(&offset).cloned().map(Value::Dead),
             Key::Last(target) => self.outbox.last(target).map(Value::Number),
+            Key::Delivered => self.delivered.clone().map(Value::Ranges),
         }
     }
 
@@ -136,6 +142,7 @@ impl AckSet {
         keys.extend(self.failures.keys().copied().map(Key::Failures));
         keys.extend(self.outbox.dead.keys().copied().map(Key::Dead));
         keys.extend(self.outbox.targets().map(Key::Last));
+        keys.extend(self.delivered.as_ref().map(|_| Key::Delivered));
         keys.into_iter().map(|key| Row { key, value: self.value(key) }).collect()
     }
 
@@ -175,6 +182,7 @@ impl AckSet {
             }
             (Key::Dead(offset), Value::Dead(dead)) => self.outbox.put_dead(offset, dead),
             (Key::Last(target), Value::Number(last)) => self.outbox.put_last(target, last),
+            (Key::Delivered, Value::Ranges(ranges)) => self.delivered.replace(ranges).is_none(),
             _ => false,
         }
     }

@@ -76,6 +76,7 @@ impl Channel {
             body_bytes: content.body_bytes,
             mailbox: self.replies.as_ref().map(|replies| replies.mailbox.address),
             unconfirmed: !matches!(self.mode, Mode::Confirming),
+            allows_duplicate: matches!(self.mode, Mode::Plain),
         };
         let publication = self.session.rooms().queues.admit(request)?;
         let number = matches!(self.mode, Mode::Confirming).then(|| self.confirms.number());

@@ -109,6 +109,10 @@ impl Channel {
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<()> {
         let mut message_count = 0;
         let name = self.name_or_last(&delete.queue)?.into_owned();
+        // Another node may just have declared the queue.
+        if self.find(Configure, &name)?.is_none() && !Box::pin(self.session.rooms().queues.check_image()).await {
+            return Err(failure!(InternalError, "cannot delete queue '{name}': this node cannot reach the controller"));
+        }
         if let Some(queue) = self.find(Configure, &name)? {
             let conditions = DeleteIf { unused: delete.if_unused, empty: delete.if_empty };
             let queues = &self.session.rooms().queues;

@@ -535,7 +535,7 @@ async fn until_settled(router: Arc<Router>, raft: raft::Group, opening_permit: O
     let started = Instant::now();
     let led = |status: &raft::Status| {
         let elected = status.leader.is_some() && status.term > opened;
-        status.is_leader || elected || router.is_led_elsewhere(raft.id())
+        status.is_leader || elected || router.claim(raft.id()).is_some()
     };
     let quorum_lives = |status: &raft::Status| {
         let living = status.voters.iter().filter(|voter| router.is_alive(voter.node())).count();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::command::{Payload, Tag};
 use model::controller::topology::TopologyChange;
-use model::controller::{self, AllocateProducerIds, Command, Image, Outcome, Placing, Terms};
+use model::controller::{self, AllocateProducerIds, Command, Image, Operate, Outcome, Placing, Terms, Wanted};
 use model::machine::Reply;
 use model::tally::Tally;
 use model::{GroupId, NodeId, limits};
@@ -73,6 +73,7 @@ impl Cluster {
                 return Ok(controller::Reply { version: self.image().version, outcome });
             }
             let encoded = storage::codec::encode(&command);
+            let image = self.image();
             loop {
                 let attempt = timeout_at(deadline, attempt_at_leader(self, &command, encoded.clone())).await;
                 match attempt.map_err(|_| Error::Timeout)? {
@@ -83,7 +84,7 @@ impl Cluster {
                     Err(Attempt::Again) => {}
                     Err(Attempt::Unknown(why)) => {
                         tracing::info!(why, "the outcome of a controller command is unknown");
-                        if !may_repeat(&command) {
+                        if !may_repeat(&command, &image) {
                             return Err(Error::Timeout);
                         }
                     }
@@ -215,16 +216,26 @@ async fn attempt_at_leader(cluster: &Cluster, command: &Command, encoded: Bytes)
     reply.unwrap_or_else(|| Err(Attempt::Unknown(LEADER_REPLACED.to_owned())))
 }
 
-/// Whether the command is idempotent.
-fn may_repeat(command: &Command) -> bool {
+/// Whether a repeat of the command changes nothing more, and gets the same reply. `image` is from before the command.
+fn may_repeat(command: &Command, image: &Image) -> bool {
     match command {
-        // A retry could delete an object that was declared again in the meantime.
-        Command::Topology(command) => !matches!(
-            command.change,
-            TopologyChange::DeleteQueue { topic: None, .. }
-                | TopologyChange::DeleteExchange { .. }
-                | TopologyChange::DropVhost
-        ),
+        // A retry could delete an object that was declared again in the meantime. A queue that is declared again on an
+        // existing topic even has the same topic id.
+        Command::Topology(command) => match &command.change {
+            TopologyChange::DeleteQueue { topic, .. } => {
+                topic.is_some_and(|topic| image.queue_of_topic(topic).is_none_or(|queue| queue.made_topic))
+            }
+            TopologyChange::DeleteExchange { .. } | TopologyChange::DropPolicy { .. } | TopologyChange::DropVhost => {
+                false
+            }
+            _ => true,
+        },
+        // A retry would add the new moves twice.
+        Command::Operate(Operate::Progress(progress)) => progress.more.is_empty(),
+        // A retry would find no reassignment to cancel, or cancel a later one.
+        Command::Place { what: Placing::AlterReplicas(alter), .. } => {
+            alter.changes.iter().all(|change| change.to != Wanted::Before || change.revision.is_some())
+        }
         Command::Found { .. }
         | Command::RegisterNode(_)
         | Command::UpdateNode(_)
@@ -239,7 +250,7 @@ fn may_repeat(command: &Command) -> bool {
         | Command::SetArchive(_)
         | Command::SetQuotas(_)
         | Command::Operate(_)
-        | Command::Place { what: Placing::AlterReplicas(_) | Placing::ReplaceStore(_), .. } => true,
+        | Command::Place { what: Placing::ReplaceStore(_), .. } => true,
         Command::DeleteTopics(_)
         | Command::CreatePartitions(_)
         | Command::IncrementalAlterConfigs(_)

@@ -12,7 +12,7 @@ use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::peer::Peers;
-use crate::router::{Liveness, Router};
+use crate::router::{Liveness, PlannedTransfer, Router};
 
 /// How often groups are checked for dead leaders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -83,6 +83,11 @@ impl Orphan {
 
 /// Hands every leadership of this node to a living voter, as far as that succeeds in time.
 pub async fn leave(router: &Router) {
+    // A leader without a successor prepares too, because the next leader may be this node after its restart.
+    let mut led = router.locals();
+    led.retain(|local| local.role().leads);
+    join_all(led.iter().map(|local| local.transfers().plan())).await.into_iter().for_each(PlannedTransfer::keep);
+
     let handing = rafts(router).into_iter().filter_map(|raft| {
         let status = raft.status_now();
         if !status.is_leader {

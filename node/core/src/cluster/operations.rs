@@ -179,7 +179,12 @@ impl ClusterAdmin {
     /// # Errors
     /// The node is in service already, or the controller cannot be reached.
     pub async fn restore(&self, node: NodeId) -> Result<(), NotBegun> {
-        self.operate(Operate::Restore(node)).await?;
+        let had_duty = self.image().duty(node).is_some();
+        let restored = self.operate(Operate::Restore(node)).await;
+        // The controller rejects the repeat of a command whose first reply was lost.
+        if !had_duty || self.image().duty(node).is_some() {
+            restored?;
+        }
         self.give_back(node).await;
         Ok(())
     }
@@ -211,10 +216,15 @@ pub(super) async fn forget_removed_founders(cluster: &Cluster) -> Result<(), Not
 async fn abort(cluster: &Cluster, id: u64, to: OperationState, note: String) -> Result<(), NotBegun> {
     // An ended operation keeps only its first moves.
     let before = cluster.image().operations.get(&id).cloned();
-    cluster.operate(Operate::Steer { id, to, note }).await?;
+    let steered = cluster.operate(Operate::Steer { id, to, note }).await;
+    let image = cluster.image();
+    // The controller rejects the repeat of a command whose first reply was lost.
+    let was_open = before.as_ref().is_some_and(|operation| !operation.state.is_end());
+    if !was_open || image.operations.get(&id).is_none_or(|operation| operation.state != to) {
+        steered?;
+    }
 
     let Some(operation) = before else { return Ok(()) };
-    let image = cluster.image();
     let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
     let back = copying.map(|(_, one)| change(&image, one, Wanted::Before)).collect();
     cluster.alter(back).await.map(drop)

@@ -1,6 +1,7 @@
 //! This node's answers to questions about its replicas and its image.
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use model::{GroupId, NodeId, ReplicaId};
 use tokio::time::Instant;
 
@@ -15,6 +16,8 @@ impl Cluster {
         if backlog::delays_transfer(&raft, to).await {
             return Err(RemoteError::failed(format!("the replica on node {to} is still catching up")));
         }
+        let local = self.router.local(group).filter(|local| local.role().is_leader);
+        let _planned = OptionFuture::from(local.as_ref().map(|local| local.transfers().plan())).await;
         raft.transfer_leader(to).await.map_err(RemoteError::failed)
     }
 

@@ -216,7 +216,7 @@ fn startup_lag(cluster: &Cluster, group: GroupId, raft: &raft::Group) -> Option<
 
     // A replica remembers its leader across a restart, so only a current claim shows that the group has one.
     let is_reached = |node: NodeId| router.reaches(node) && !router.cut_from(node).contains(&router.node());
-    let is_led = raft.status_now().leads() || (router.is_led_elsewhere(group) && leader.node.is_some_and(is_reached));
+    let is_led = raft.status_now().leads() || (router.claim(group).is_some() && leader.node.is_some_and(is_reached));
     if cluster.is_majority_down(group) {
         (mark.applied < mark.committed).then_some(CATCHING_UP)
     } else if is_led {

@@ -106,6 +106,7 @@ impl Cluster {
         let revision = partition.revision;
         let topic = &local.placement().topic;
         let index = local.placement().index;
+        let _planned = if matches!(step, Step::HandOver(_)) { Some(local.transfers().plan().await) } else { None };
         match timeout(STEP_MAX, local.raft().take(step.clone())).await {
             Ok(Ok(())) => tracing::info!(group, %topic, %index, revision, ?step, "replica reassignment step completed"),
             Ok(Err(error)) => {

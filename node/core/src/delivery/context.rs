@@ -174,6 +174,13 @@ impl DeliveryContext {
         image.wait_for(|image| is_deleted(image, queue)).await.is_ok()
     }
 
+    /// Returns whether the controller confirms that the log of `group` has no queue. Waiting alone proves nothing,
+    /// because this node may have stopped receiving metadata.
+    pub(crate) async fn is_confirmed_without_queue(&self, group: GroupId) -> bool {
+        let Some(image) = self.confirmed_image().await else { return false };
+        image.partition_of_group(group).is_none_or(|(topic, _)| image.queue_of_topic(topic.id).is_none())
+    }
+
     /// Returns whether, by local knowledge, the replica is an up-to-date leader with a live quorum.
     ///
     /// The Raft role alone is not enough: after a stall, a replica may still consider itself the leader although the

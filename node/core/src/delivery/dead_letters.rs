@@ -82,7 +82,7 @@ pub(crate) async fn round(log: &ServedLog, mut outbox: impl Outbox + Send + Sync
     round.failed = !outbox.can_address() || resolve(log, &mut outbox, &mut round.commands).await.is_none();
 
     for target in outbox.set(|set| Vec::from_iter(set.targets())).unwrap_or_default() {
-        if is_gone(log, outbox.number(), target) {
+        if is_gone(log, outbox.number(), target).await {
             let letters = outbox.set(|set| set.sendings(target).count()).unwrap_or(0);
             if letters > 0 {
                 tracing::warn!(
@@ -159,12 +159,14 @@ async fn send_dead_letters(
 /// Returns whether a target of dead letters has been deleted.
 ///
 /// The target of a queue must itself be a queue. If the metadata image has the target's topic but no queue, the image
-/// may be stale, so the target counts as deleted only after `MISSING_QUEUE_TIMEOUT`.
-fn is_gone(log: &ServedLog, source: u32, target: CursorId) -> bool {
+/// may be stale, so the target counts as deleted only if the controller confirms that after `MISSING_QUEUE_TIMEOUT`.
+async fn is_gone(log: &ServedLog, source: u32, target: CursorId) -> bool {
     let image = log.context.image();
     // A group id at or above `next_group` is newer than this image, rather than deleted.
     let Some((topic, _)) = image.partition_of_group(target.group) else { return target.group < image.next_group };
-    source == CURSOR && log.is_missing_for(MISSING_QUEUE_TIMEOUT, target, image.queue_of_topic(topic.id).is_none())
+    source == CURSOR
+        && log.is_missing_for(MISSING_QUEUE_TIMEOUT, target, image.queue_of_topic(topic.id).is_none())
+        && Box::pin(log.context.is_confirmed_without_queue(target.group)).await
 }
 
 /// Builds the metadata and the record batch of each dead letter, stopping at the first message that cannot be read.

@@ -154,6 +154,11 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
 }
 
 async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<Bytes>) {
+    // Unlike `CallError::Retry`, this response tells the gateway that the call had no effect. `Seen` is exempt because
+    // the leader sends it to followers, whose logs are never open.
+    if !components.log.is_open() && !matches!(call, Call::Seen(_)) {
+        return (Response::NotHere, Vec::new());
+    }
     // Searches and fetches by offset do not count as consumption, because they serve the console and the gateways' own
     // lookups.
     let is_read = !matches!(call, Call::Search(..) | Call::WitnessedSearch(..) | Call::Fetch(_));

@@ -33,8 +33,8 @@
 //! second, and longer for a stalled node. Gateways also remember each consumer's rank, so that the consumers keep their
 //! order (`sync_state.rs`). Requests without a response are resent, which is idempotent:
 //! - A published batch carries a mark by which the next leader recognizes a repeat (`leader/recent_appends.rs`). A
-//!   stream's resent record also names the lowest offset that its first copy may have, and fails if the leader cannot
-//!   read back that far.
+//!   resent message also names the lowest offset that its first copy may have, and fails if the leader cannot read back
+//!   that far.
 //! - Pushes are numbered, and a settlement names the failure count that its message had at delivery.
 //! - Dead-lettering happens exactly once: the source numbers its dead letters for each target queue, and the target
 //!   ignores numbers that it has seen.

@@ -156,7 +156,10 @@ impl SubjectIndex {
             }
             from = extent.next;
         }
-        Ok(0)
+        self.log.machine(|machine| {
+            let end = machine.last_stable_offset();
+            machine.stream().count(from.max(machine.log_start()).min(end), end)
+        })
     }
 
     /// Returns the last offset below `end` of each matching subject, in ascending order (JetStream's

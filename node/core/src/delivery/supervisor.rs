@@ -266,8 +266,9 @@ impl Supervisor {
         let payload =
             Payload::command(Tag::CursorBatch, self.context.clock().wall_ms(), storage::codec::encode(&close));
         let raft = local.raft().clone();
+        let context = self.context.clone();
         self.context.work("cursor closing", async move {
-            if raft.wake().await.is_ok() {
+            if context.is_confirmed_without_queue(raft.id()).await && raft.wake().await.is_ok() {
                 let _told_again = raft.propose(vec![payload]).await;
             }
         });

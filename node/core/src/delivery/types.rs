@@ -18,8 +18,11 @@ pub struct Message {
     /// deduplication key is ignored unless the queue deduplicates.
     pub options: PublishOptions,
     /// Set if the publisher gets no confirmation, and so would not learn of a failure. The gateway then resends the
-    /// message for as long as the caller awaits the outcome, which may create duplicates.
+    /// message for as long as the caller awaits the outcome.
     pub unconfirmed: bool,
+    /// Set if no error can reach the publisher. If an attempt has an unknown outcome, the message is then stored again.
+    /// Otherwise the publish fails.
+    pub allows_duplicate: bool,
 }
 
 /// A message delivered from a queue. The consumer holds the message until it acknowledges or rejects it.

@@ -115,8 +115,8 @@ impl Keys {
         self.authorize_key(caller, Write, key)?;
         Ok(match ttl_ms {
             _ if !conditions.holds(found.lifetime, ttl_ms) => Some(false),
-            Some(..=0) => self.streams.erase_found(&found).await?,
-            _ => self.streams.renew_found(&found, ttl_ms).await?,
+            Some(..=0) => self.streams.erase_found(&found).await?.then_some(true),
+            _ => self.streams.renew_found(&found, ttl_ms).await?.then_some(true),
         })
     }
 }

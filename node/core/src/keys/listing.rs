@@ -5,7 +5,7 @@ use model::controller::security::{Authorization, Operation};
 
 use super::{Keys, resource};
 use crate::access::{Caller, Permit, Read, Write};
-use crate::delivery::{RangeBound, ReadRange, StreamError, StreamHandle, TrimRequest, TrimStrategy};
+use crate::delivery::{RangeBound, ReadRange, StreamError, StreamHandle, TrimRequest, TrimStrategy, without_count};
 use crate::queues::KeyError;
 
 /// The number of records per read, large enough for a listing to catch up with concurrent writers.
@@ -60,8 +60,7 @@ impl Keys {
         }
 
         let all = TrimRequest { keep: TrimStrategy::Newest(0), as_of: Some(end), block: 1, limit: None };
-        self.streams.erase_oldest(&Permit::node(log), all).await?;
-        Ok(())
+        Ok(without_count(self.streams.erase_oldest(&Permit::node(log), all).await)?)
     }
 
     async fn key_page(&self, log: &StreamHandle, from: i64) -> Result<KeyPage, StreamError> {

@@ -149,7 +149,7 @@ impl Keys {
     ) -> Result<bool, KeyError> {
         if new.has_expired() {
             let Some(found) = found else { return Ok(true) };
-            return Ok(self.streams.erase_found(found).await?.is_some());
+            return Ok(self.streams.erase_found(found).await?);
         }
         let log = self.queues.ensure_strings_log().await?;
         let setting = self.append_string(caller, log, new, Some(found.map_or(0, |found| found.offset + 1)))?;

@@ -38,6 +38,12 @@ pub fn append_checking_duplicate(
     }))
 }
 
+/// Whether a partition that this node leads has the state of a producer, and therefore checks its sequence numbers.
+pub fn knows_producer(log: &Log, partition: PartitionRef, id: i64) -> bool {
+    let Ok(local) = log.led(partition, None) else { return false };
+    local.raft().partition(|machine| machine.producers().get(id).is_some()) == Some(true)
+}
+
 /// If retention or compaction has removed records of the original at `offset`, the batch counts as a retry.
 async fn check_retry(log: &Log, partition: PartitionRef, mut batch: Bytes, offset: i64) -> Result<(), Error> {
     let batch = Batch::take(&mut batch).map_err(|_| Error::Rejected(AppendError::InvalidRecord))?;

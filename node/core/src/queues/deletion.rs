@@ -45,8 +45,11 @@ impl Queues {
         queue: &Permit<Configure, Arc<Queue>>,
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
-        // The conditions would not outlast a wait.
+        // The conditions would not outlast a wait for a quota or for the election of a controller.
         self.access().throttle_of(caller).mutate().await;
+        if (conditions.unused || conditions.empty) && !Box::pin(self.check_image_anew()).await {
+            return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()).into());
+        }
         let counts = self.counts_after_letters(queue).await?;
         if conditions.unused && (counts.consumers > 0 || self.has_other_consumers(queue).await?) {
             return Err(NotDeleted::InUse(Arc::clone(queue)));

@@ -42,6 +42,8 @@ pub struct PublishRequest {
     pub mailbox: Option<ReplyAddress>,
     /// See [`super::Message::unconfirmed`].
     pub unconfirmed: bool,
+    /// See [`super::Message::allows_duplicate`].
+    pub allows_duplicate: bool,
 }
 
 impl PublishRequest {
@@ -65,6 +67,7 @@ impl PublishRequest {
             body,
             mailbox: None,
             unconfirmed: false,
+            allows_duplicate: false,
         })
     }
 }
@@ -131,13 +134,14 @@ pub struct Publication {
     headers: MessageHeaders,
     ttl_ms: Option<i64>,
     unconfirmed: bool,
+    allows_duplicate: bool,
 }
 
 impl Queues {
     /// The entry for publishing: checks the message, its exchange and its publisher. The queue's leader checks for
     /// room in the queue and on the disks, when it appends.
     pub fn admit(&self, request: PublishRequest) -> Result<Publication, InvalidMessage> {
-        let PublishRequest { caller, vhost, exchange, routing_key, body, unconfirmed, .. } = request;
+        let PublishRequest { caller, vhost, exchange, routing_key, body, unconfirmed, allows_duplicate, .. } = request;
         if request.body_bytes > BODY_BYTES_MAX {
             return Err(InvalidMessage::TooLarge(request.body_bytes));
         }
@@ -170,7 +174,17 @@ impl Queues {
         }
 
         let headers = MessageHeaders(properties);
-        Ok(Publication { queues: self.clone(), caller, vhost, content, keys, headers, ttl_ms, unconfirmed })
+        Ok(Publication {
+            queues: self.clone(),
+            caller,
+            vhost,
+            content,
+            keys,
+            headers,
+            ttl_ms,
+            unconfirmed,
+            allows_duplicate,
+        })
     }
 
     fn check_exchange(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), InvalidMessage> {

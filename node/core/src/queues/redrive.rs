@@ -195,6 +195,6 @@ impl Redrive<'_> {
         let batch = content.to_batch(self.queues.clock().stamp_ms())?;
         let priority = content.properties.read().priority;
         let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
-        Ok((target, Message { batch, options, unconfirmed: false }))
+        Ok((target, Message { batch, options, unconfirmed: false, allows_duplicate: false }))
     }
 }

@@ -13,6 +13,8 @@ use super::{Led, Router};
 const GONE: Duration = Duration::from_secs(5);
 /// How long a process that resumes may take to miss the nodes that died meanwhile. It first reads their old heartbeats.
 const RESUME_TIME: Duration = Duration::from_secs(3);
+/// How long a leadership that a node has given up is remembered. The successor is normally known much sooner.
+const RELEASED_TIME: Duration = Duration::from_secs(2);
 
 /// What this node knows of a node's process. A heartbeat makes a node `Alive` from every state. Otherwise:
 ///
@@ -62,6 +64,8 @@ pub(super) struct Peer {
     pub leads: BTreeMap<GroupId, Led>,
     /// The terms of `leads`, which change less often.
     terms: Arc<BTreeMap<GroupId, u64>>,
+    /// The groups that have lately left `leads`, each with its term and the time of that heartbeat.
+    released: BTreeMap<GroupId, (u64, Instant)>,
     seen: Instant,
     /// The larger slack of the two nodes, at the last heartbeat.
     slack: Duration,
@@ -76,11 +80,17 @@ impl Peer {
             state,
             leads: BTreeMap::new(),
             terms: Arc::default(),
+            released: BTreeMap::new(),
             seen: Instant::now(),
             slack: state.slack,
             resumed: None,
             ended: false,
         }
+    }
+
+    /// The term in which the node leads `group`, or has led it until a moment ago.
+    pub(super) fn last_term(&self, group: GroupId) -> Option<u64> {
+        self.terms.get(&group).or_else(|| self.released.get(&group).map(|(term, _)| term)).copied()
     }
 
     pub(super) fn has_just_resumed(&self) -> bool {
@@ -114,10 +124,13 @@ impl Router {
         peer.seen = Instant::now();
         peer.slack = slack;
         peer.ended = false;
+        peer.released.retain(|_, (_, at)| at.elapsed() < RELEASED_TIME);
 
         if let Some(leads) = leads {
             let terms: BTreeMap<_, _> = leads.iter().map(|(group, led)| (*group, led.term)).collect();
             if *peer.terms != terms {
+                let released = peer.terms.iter().filter(|(group, _)| !terms.contains_key(group));
+                peer.released.extend(released.map(|(group, term)| (*group, (*term, Instant::now()))));
                 peer.terms = Arc::new(terms);
             }
             peer.leads = leads;

@@ -13,6 +13,7 @@ use super::hints::ReadHints;
 use super::inbox::Inbox;
 use super::lag::Lag;
 use super::shard::ShardHandle;
+use super::transfers::Transfers;
 use crate::metrics::TopicTraffic;
 
 /// Which partition a replica is of.
@@ -53,6 +54,7 @@ pub struct LocalPartition {
     pulse: watch::Sender<u64>,
     hints: Mutex<ReadHints>,
     lag: Mutex<(Lag, BTreeSet<NodeId>)>,
+    transfers: Transfers,
 }
 
 impl LocalPartition {
@@ -62,7 +64,18 @@ impl LocalPartition {
         let pulse = watch::Sender::new(0);
         let hints = Mutex::default();
         let lag = Mutex::default();
-        Self { placement, raft, status, traffic, inbox, shard: None, pulse, hints, lag }
+        Self {
+            placement,
+            raft,
+            status,
+            traffic,
+            inbox,
+            shard: None,
+            pulse,
+            hints,
+            lag,
+            transfers: Transfers::default(),
+        }
     }
 
     /// Makes the replica a coordinator shard with this handle.
@@ -100,6 +113,10 @@ impl LocalPartition {
     /// The handle of the coordinator shard; `None` for a log.
     pub fn shard(&self) -> Option<&ShardHandle> {
         self.shard.as_ref()
+    }
+
+    pub fn transfers(&self) -> &Transfers {
+        &self.transfers
     }
 
     pub fn role(&self) -> Role {

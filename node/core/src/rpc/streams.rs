@@ -9,7 +9,7 @@
 //! - A cursor's *generation* distinguishes it from earlier and later cursors of the same name.
 //!
 //! Invariant: repeating a call after a lost response loses nothing. A call with a `token` keeps that token in every
-//! attempt, so that the repeat is recognized.
+//! attempt, so that the repeat is recognized. `repeats.rs` says which calls are repeated.
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -193,8 +193,11 @@ fn marked_record(node: &Node) -> Bytes {
 
 /// Sends one record as a gateway does, until the leader takes the request.
 async fn send_record(node: &Node, group: GroupId, batch: &Bytes, floor: Option<i64>) -> Appended {
-    let request = Request::Append(vec![(PublishOptions::default(), Some(WantedId::Next))]);
-    let parts = vec![batch.clone(), storage::codec::encode(&Report(vec![floor]))];
+    send(node, group, Some(WantedId::Next), vec![batch.clone(), storage::codec::encode(&Report(vec![floor]))]).await
+}
+
+async fn send(node: &Node, group: GroupId, id: Option<WantedId>, parts: Vec<Bytes>) -> Appended {
+    let request = Request::Append(vec![(PublishOptions::default(), id)]);
     let sending = async {
         loop {
             let answer = node.rooms().queues.delivery().send_request(NodeId(1), group, request.clone(), parts.clone());
@@ -231,6 +234,47 @@ async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     assert_eq!(send_record(&node, group, &kept, Some(0)).await, Ok(first_copy));
     let stored = send_record(&node, group, &unstored, Some(1)).await.unwrap();
     assert_eq!(stored.map(|position| position.offset), Some(2));
+    node.stop().await;
+}
+
+/// Resends a message to a queue as a gateway does that has no replica, and so names the floor 0.
+async fn resend(node: &Node, group: GroupId, batch: &Bytes, allows_duplicate: bool) -> Appended {
+    let floors = storage::codec::encode(&Report(vec![0]));
+    let allowed = storage::codec::encode(&Report(vec![allows_duplicate]));
+    send(node, group, None, vec![batch.clone(), floors, Bytes::new(), allowed]).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_it_is() {
+    let disk = SimDisk::new(1);
+    let node = start_on(disk.clone()).await;
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
+    let spec = QueueSpec { durable: true, ..QueueSpec::default() };
+    let queue = node.rooms().queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "orders", spec).await.unwrap();
+    let group = queue.partition_group;
+    let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
+    let [first, unstored] = std::array::from_fn(|_| marked_record(&node));
+    send(&node, group, None, vec![first.clone()]).await.unwrap();
+    let mut others = BatchBuilder::new(Compression::None);
+    (0..50_000).for_each(|_| others.push(1, None, Some(b"other")));
+    let batches = vec![others.build().unwrap()];
+    node.rooms().log.append(AppendRequest { partition, batches, begin: None, timeout: WAIT_TIMEOUT }).await.unwrap();
+    node.stop().await;
+
+    let node = start_on(disk).await;
+    let end = |node: &Node| node.rooms().router.local(group).unwrap().raft().partition(|log| log.next_offset());
+    for _ in 0..2 {
+        assert_eq!(resend(&node, group, &first, false).await.unwrap().map(|position| position.offset), Some(0));
+        sleep(WAIT_TIMEOUT).await;
+    }
+    resend(&node, group, &unstored, false).await.unwrap();
+    assert_eq!(end(&node), Some(50_002));
+
+    node.rooms().log.delete_records(Permit::node(partition), 1).await.unwrap();
+    sleep(WAIT_TIMEOUT).await;
+    assert!(matches!(resend(&node, group, &first, false).await, Err(Unpublished::Failed(_))));
+    resend(&node, group, &first, true).await.unwrap();
+    assert_eq!(end(&node), Some(50_003));
     node.stop().await;
 }
 

@@ -179,7 +179,7 @@ async fn a_new_producer_of_the_newer_protocol_begins_with_sequence_zero() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_batch_of_a_new_producer_overtakes_one_that_is_to_be_sent_again() {
+async fn a_batch_that_waits_behind_a_refused_one_is_to_be_sent_again() {
     let node = serving(SimDisk::new(1)).await;
     let client = Client::new(&node, false).await;
     let again = Err(TransactionError::Unverified);
@@ -188,7 +188,6 @@ async fn no_batch_of_a_new_producer_overtakes_one_that_is_to_be_sent_again() {
     assert_eq!(second.await, again);
 
     client.add(0).await.unwrap();
-    assert_eq!(client.send(ID, 0, 2).await, again);
     let sent = [1, 2].map(|sequence| client.send(ID, 0, sequence));
     assert_eq!(futures::future::join_all(sent).await, [Ok(0), Ok(1)]);
     node.stop().await;

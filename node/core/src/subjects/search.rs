@@ -10,6 +10,7 @@ use super::{StreamFailure, SubjectSession};
 use crate::access::{Delete, Permit, Read};
 use crate::delivery::{
     RangeBound, ReadRange, StreamEntry, StreamError, StreamHandle, SubjectCount, TrimRequest, TrimStrategy,
+    without_count,
 };
 
 const PAGE: usize = 4_096;
@@ -87,7 +88,7 @@ impl SubjectSession {
         let streams = self.subjects.delivery().streams();
         let page = streams.read(&Permit::node(StreamHandle::clone(stream)), span).await?;
         let Some(entry) = page.entries.first() else { return Ok(false) };
-        streams.erase(stream, vec![entry.position]).await?;
+        without_count(streams.erase(stream, vec![entry.position]).await)?;
         Ok(true)
     }
 

@@ -368,7 +368,8 @@ impl SubjectSession {
         };
 
         let batch = content.to_batch(self.subjects.clock().stamp_ms()).ok()?;
-        let copy = delivery::Message { batch, options: PublishOptions::default(), unconfirmed: true };
+        let copy =
+            delivery::Message { batch, options: PublishOptions::default(), unconfirmed: true, allows_duplicate: true };
         Some(
             join_all(
                 queues

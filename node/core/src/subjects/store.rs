@@ -30,8 +30,8 @@ pub struct StoreOptions {
     pub last_of_subject: Option<i64>,
     pub of_subject: Option<String>,
     pub ttl: Option<Ttl>,
-    /// Nobody would learn of a rejection, so no disk quota rejects the message. A client must wait beforehand while
-    /// [`SubjectSession::is_blocked_by_disk_quota`].
+    /// Nobody would learn of a rejection, so no disk quota rejects the message, and it is stored again if its outcome
+    /// is unknown. A client must wait beforehand while [`SubjectSession::is_blocked_by_disk_quota`].
     pub is_unacknowledged: bool,
 }
 
@@ -73,7 +73,8 @@ impl SubjectSession {
             self.access().authorize(&self.caller, Delete, &listening.stream)?;
         }
         let stream = self.access().authorize(&self.caller, Write, listening.stream)?;
-        let has_header = |name: &[u8], value: &[u8]| nats::fields(message.headers).any(|field| field == (name, value));
+        let has_header =
+            |name: &[u8], value: &[u8]| wire::nats::fields(message.headers).any(|field| field == (name, value));
         if !storing.is_unacknowledged && !is_deletion(message.subject.as_bytes(), message.payload, has_header) {
             self.subjects.check_disk_quota(stream.queue().topic)?;
         }
@@ -91,12 +92,11 @@ impl SubjectSession {
         let needs_reading = storing.last_of_subject.is_some() && !(is_own_subject && is_indexed);
         let rolls_up_pattern = storing.replaces == Replaces::Key && subject::has_wildcard(message.subject);
         if !needs_reading && !rolls_up_pattern {
-            return self.append_message(&stream, message, storing.id.as_deref(), condition);
+            return self.append_message(&stream, message, &storing, condition);
         }
 
         let is_judged = storing.last_of_subject.is_none() || is_own_subject;
-        let first =
-            is_judged.then(|| self.append_message(&stream, message, storing.id.as_deref(), condition)).transpose()?;
+        let first = is_judged.then(|| self.append_message(&stream, message, &storing, condition)).transpose()?;
         let [subject, headers, payload] =
             [message.subject.as_bytes(), message.headers, message.payload].map(<[u8]>::to_vec);
         Ok(Box::pin(async move {
@@ -146,7 +146,7 @@ impl SubjectSession {
                 }
                 (None, _) => Condition { expected_offset: Some(checked), ..condition },
             };
-            match self.append_message(stream, message, storing.id.as_deref(), condition)?.await {
+            match self.append_message(stream, message, storing, condition)?.await {
                 Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(
                     UnmetCondition::Unchecked | UnmetCondition::Unexpected(_),
                 )))) => {}
@@ -169,8 +169,8 @@ impl SubjectSession {
         condition: Condition,
         actual: i64,
     ) -> Outcome {
-        if let Some(id) = storing.id.as_deref() {
-            match self.append_message(stream, message, Some(id), condition.unsatisfiable())?.await {
+        if storing.id.is_some() {
+            match self.append_message(stream, message, storing, condition.unsatisfiable())?.await {
                 Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Unexpected(_))))) => {}
                 outcome => return outcome,
             }
@@ -182,9 +182,10 @@ impl SubjectSession {
         &self,
         stream: &Permit<Write, StreamHandle>,
         message: Message<'_>,
-        id: Option<&[u8]>,
+        storing: &StoreOptions,
         mut condition: Condition,
     ) -> Result<BoxFuture<'static, Outcome>, StreamError> {
+        let id = storing.id.as_deref();
         let limits =
             self.subjects.image.borrow().subject_stream(stream.queue()).map(|it| it.limits).unwrap_or_default();
         let raised = raised_ttl_ms(condition.ttl, &limits).map(|ms| (Ttl::Ms(ms), (ms / 1_000).to_string()));
@@ -211,7 +212,8 @@ impl SubjectSession {
         };
         let has_id = id.is_some();
         let streams = self.subjects.delivery().streams();
-        let appended = streams.append_without_quota(stream, &entry)?.map(move |appended| match appended {
+        let appended = streams.append_without_quota(stream, &entry, storing.is_unacknowledged)?;
+        let appended = appended.map(move |appended| match appended {
             Ok(position) => Ok(Stored { offset: position.offset, is_duplicate: false }),
             Err(StreamError::Refused(StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Duplicate(offset))))) => {
                 Ok(Stored { offset, is_duplicate: has_id })

@@ -84,7 +84,7 @@ impl SubjectSession {
             self.access().authorize(&self.caller, action, Resource::topic(&topic).in_vhost(&self.vhost))?;
             // Another node may just have made it.
             if !Box::pin(self.subjects.check_image()).await {
-                return Err(StreamError::Unavailable("this node cannot reach the controller".to_owned()).into());
+                return Err(StreamError::unavailable("this node cannot reach the controller").into());
             }
         }
         Ok(self.access().authorize(&self.caller, action, self.find(name).ok_or(StreamFailure::Missing)?)?)
@@ -165,7 +165,7 @@ impl SubjectSession {
             }
             sleep(AGAIN).await;
         }
-        Err(StreamError::Unavailable("the stream's leader has not applied the new limits yet".to_owned()).into())
+        Err(StreamError::unavailable("the stream's leader has not applied the new limits yet").into())
     }
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.

@@ -28,6 +28,9 @@ const LISTENER_NOT_FOUND_FROM: i16 = 6;
 const CLUSTER_OPERATIONS_IN: std::ops::RangeInclusive<i16> = 8..=10;
 
 pub(crate) async fn answer(call: Call, request: MetadataRequest) -> MetadataResponse {
+    if asks_for_all(&request, call.version) {
+        call.client.polls.admit().await;
+    }
     let view = view::now(&call);
     let nodes = view.image.nodes.keys().copied().filter(|id| !view::is_fenced(&call, *id));
     let brokers = nodes.filter_map(|id| {
@@ -65,11 +68,7 @@ fn topics(
         known(view, topic, operations, call.version)
     };
     let may_create = request.allow_auto_topic_creation || call.version < ALLOW_CREATION_FROM;
-    let all = match &request.topics {
-        None => true,
-        Some(asked) => asked.is_empty() && call.version < EMPTY_IS_NONE_FROM,
-    };
-    if all {
+    if asks_for_all(&request, call.version) {
         let visible = view.image.visible_topics().filter(|topic| call.may_describe(Resource::topic(&topic.name)));
         return visible.map(|topic| shown(topic)).collect();
     }
@@ -84,6 +83,10 @@ fn topics(
         Err(code) => unknown(call, asked, code, may_create),
     };
     request.topics.unwrap_or_default().into_iter().map(answer).collect()
+}
+
+fn asks_for_all(request: &MetadataRequest, version: i16) -> bool {
+    request.topics.as_ref().is_none_or(|asked| asked.is_empty() && version < EMPTY_IS_NONE_FROM)
 }
 
 /// The name, unless the topic is asked for by id: Java then sends an empty one, others null.

@@ -42,10 +42,15 @@ const ACKS_ALL: i16 = -1;
 pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let frame_bytes = body.len();
     let request: ProduceRequest = messages::decode_request(call.version, body)?;
+    if !call.client.refusals.lock().make_room() {
+        return Err(Error::Refused("too many partitions of the connection wait for a batch to be sent again"));
+    }
     let acks = request.acks;
     let image = call.rooms().image();
     let transaction = check_request(&call, &request);
-    let headers = headers_to_follow(&call, &request);
+    let headers = producer_headers(&request);
+    // A producer of the older protocol of transactions may reuse sequence numbers.
+    let may_reuse_sequences = request.transactional_id.is_some() && !transactions::is_v2(&call);
     let timeout = commit_timeout(acks, request.timeout_ms);
     let mut admission = BatchValidator::new(call.rooms().clock().stamp_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
@@ -74,18 +79,22 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
     let batches = requests.flat_map(|request| &mut request.batches).collect();
     leave_frame(batches, frame_bytes);
 
-    let topics = append_all(&call, admitted, transaction.ok().flatten());
+    let topics = append_all(&call, admitted, &headers, transaction.ok().flatten());
+    let is_awaited = call.client.refusals.lock().awaits_new_producer;
     Ok(Box::pin(async move {
         // All appends are in flight with their own deadlines, so awaiting them in order costs nothing.
         let mut answered = Vec::with_capacity(topics.len());
         for topic in topics {
             answered.push(answer_topic(&call, topic).await);
         }
+        if is_awaited {
+            answered = note_gaps(&call, answered, &headers);
+        }
         if acks == 0 {
             let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
             return if failed { Err(Error::Refused("a Produce request with acks=0 failed")) } else { Ok(None) };
         }
-        let mut answered = in_line(&call, answered, headers);
+        let mut answered = in_line(&call, answered, if may_reuse_sequences { &headers } else { &[] });
         let response = respond(&call, &mut answered);
         Ok(Some(messages::encode_response(call.correlation_id, call.version, &response)?.into()))
     }))
@@ -134,6 +143,7 @@ pub(crate) fn blocking_topic(call: &Call, body: &Bytes) -> Option<TopicId> {
 fn append_all(
     call: &Call,
     topics: Vec<Topic<Admitted>>,
+    headers: &[Option<BatchFacts>],
     mut transaction: Option<TransactionalProduce>,
 ) -> Vec<Topic<Pending>> {
     let mut queue = |request: AppendRequest| -> Pending {
@@ -145,30 +155,51 @@ fn append_all(
         }
     };
     let mut refusals = call.client.refusals.lock();
-    refusals.make_room();
-    let mut append = |key, admitted: Admitted| refusals.unless_behind(key, || queue(admitted?));
+    let mut headers = headers.iter();
+    let mut append = |key, admitted: Admitted| {
+        let is_known = |batch: &BatchFacts| {
+            admitted
+                .as_ref()
+                .is_ok_and(|request| log::knows_producer(&call.rooms().log, request.partition, batch.producer_id))
+        };
+        match headers.next() {
+            Some(Some(batch)) if !is_known(batch) => refusals.unless_behind_gap(key, batch, || queue(admitted?)),
+            _ => refusals.unless_behind(key, || queue(admitted?)),
+        }
+    };
     topics.into_iter().map(|topic| topic.map(&mut append)).collect()
 }
 
-/// The header of each partition's batch, in request order. Empty unless the producer uses the older protocol of
-/// transactions, in which it may reuse sequence numbers.
-fn headers_to_follow(call: &Call, request: &ProduceRequest) -> Vec<Option<BatchFacts>> {
-    if request.transactional_id.is_none() || transactions::is_v2(call) {
-        return Vec::new();
-    }
+/// For each partition in request order, the header of its batch if that has a producer id.
+fn producer_headers(request: &ProduceRequest) -> Vec<Option<BatchFacts>> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    partitions.map(|data| BatchFacts::read(data.records.as_deref()?).ok()).collect()
+    partitions.map(|data| BatchFacts::read(data.records.as_deref()?).ok().filter(BatchFacts::has_producer)).collect()
 }
 
-/// Makes the outcomes agree with the refusals that the connection got before them.
-fn in_line(call: &Call, topics: Vec<Topic<Outcome>>, headers: Vec<Option<BatchFacts>>) -> Vec<Topic<Outcome>> {
+/// Records the failures of a request that has the batch of a new producer, and lets the next request begin.
+fn note_gaps(call: &Call, topics: Vec<Topic<Outcome>>, headers: &[Option<BatchFacts>]) -> Vec<Topic<Outcome>> {
     let mut refusals = call.client.refusals.lock();
-    let mut headers = headers.into_iter();
+    refusals.awaits_new_producer = false;
+    let mut headers = headers.iter();
+    let mut note = |key: Key, outcome: Outcome| {
+        if let (Some(Some(batch)), Err(failure)) = (headers.next(), &outcome) {
+            refusals.note_gap(key, batch, failure);
+        }
+        outcome
+    };
+    topics.into_iter().map(|topic| topic.map(&mut note)).collect()
+}
+
+/// Makes the outcomes agree with the refusals that the connection got before them. The batches that have `headers` are
+/// also acknowledged only in order.
+fn in_line(call: &Call, topics: Vec<Topic<Outcome>>, headers: &[Option<BatchFacts>]) -> Vec<Topic<Outcome>> {
+    let mut refusals = call.client.refusals.lock();
+    let mut headers = headers.iter();
     let mut align = |key: Key, outcome: Outcome| {
         let outcome = refusals.answer(key, outcome);
-        match headers.next().flatten() {
-            Some(batch) => refusals.acknowledge_in_order(key, &batch, outcome),
-            None => outcome,
+        match headers.next() {
+            Some(Some(batch)) => refusals.acknowledge_in_order(key, batch, outcome),
+            _ => outcome,
         }
     };
     topics.into_iter().map(|topic| topic.map(&mut align)).collect()

@@ -105,7 +105,9 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
         let stream = client.session.stream_for(Read, name).await?;
         if refuses_direct(client, &stream) {
             // Another node may just have updated the stream.
-            Box::pin(client.shared.check_image()).await;
+            if !Box::pin(client.shared.check_image()).await {
+                return Err(Failure::no_controller());
+            }
             if refuses_direct(client, &stream) {
                 return Err(Failure::no_stream());
             }

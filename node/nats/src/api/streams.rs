@@ -176,21 +176,21 @@ async fn describe(client: &Client, stream: &Permit<Describe, delivery::StreamHan
 }
 
 /// The streams that a list asks for. A search by subject must not miss a stream that another node has just made.
-async fn listed(client: &Client, listing: &Listing) -> Vec<Permit<Describe, delivery::StreamHandle>> {
+async fn listed(client: &Client, listing: &Listing) -> Result<Vec<Permit<Describe, delivery::StreamHandle>>> {
     let is_asked = |rules: &Arc<SubjectStream>| {
         listing.subject.is_empty() || rules.subjects.iter().any(|pattern| subject::overlap(pattern, &listing.subject))
     };
     let find =
         || client.session.all_listening().into_iter().filter(|(_, rules)| is_asked(rules)).map(|(stream, _)| stream);
-    if !listing.subject.is_empty() && find().next().is_none() {
-        client.shared.check_image().await;
+    if !listing.subject.is_empty() && find().next().is_none() && !client.shared.check_image().await {
+        return Err(Failure::no_controller());
     }
-    find().collect()
+    Ok(find().collect())
 }
 
 pub async fn names(client: &Client, request: &[u8]) -> Result<Value> {
     let listing: Listing = json::parse(request)?;
-    let (streams, mut answer) = listing.part(listed(client, &listing).await, NAMES_MAX);
+    let (streams, mut answer) = listing.part(listed(client, &listing).await?, NAMES_MAX);
     answer["streams"] = streams.iter().map(|stream| stream.name()).collect();
     Ok(answer)
 }
@@ -198,7 +198,7 @@ pub async fn names(client: &Client, request: &[u8]) -> Result<Value> {
 /// The streams whose leader does not answer are named as missing.
 pub async fn list(client: &Client, request: &[u8]) -> Result<Value> {
     let listing: Listing = json::parse(request)?;
-    let (streams, mut answer) = listing.part(listed(client, &listing).await, DESCRIPTIONS_MAX);
+    let (streams, mut answer) = listing.part(listed(client, &listing).await?, DESCRIPTIONS_MAX);
     let described = stream::iter(streams)
         .map(|stream| async move { describe(client, &stream).await.map_err(|_| stream.name().to_owned()) });
     let described: Vec<_> = described.buffered(AT_ONCE).collect().await;

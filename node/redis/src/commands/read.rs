@@ -13,7 +13,7 @@ use model::stream::{Id, Position, Terms};
 use node_core::access::{Describe, Permit, Read};
 use node_core::delivery::{
     BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, IdleClaim, IdleMessage, NamedCursor, Page,
-    RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle, TakeRequest, Waiter,
+    RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle, TakeRequest, Waiter, without_count,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -435,7 +435,8 @@ impl<'a> Reader<'a> {
         let page = consumers.take_as_waiter(cursor, take, self.until.and(Some(waiter)), handover).await?;
         if !self.options.needs_ack {
             self.client.hand_over(&own, self.began)?;
-            consumers.accept(cursor, &Vec::from_iter(page.entries.iter().map(|entry| entry.position.id))).await?;
+            let ids = Vec::from_iter(page.entries.iter().map(|entry| entry.position.id));
+            without_count(consumers.accept(cursor, &ids).await)?;
         }
         Ok(page)
     }

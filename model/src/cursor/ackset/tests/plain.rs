@@ -163,6 +163,7 @@ impl Plain {
                 self.last.remove(target);
                 self.send(*target, u64::MAX)
             }
+            Command::Delivered(_) => 0,
             Command::Purge { to, keep } => {
                 let keep = keep.within(self.next()).unwrap();
                 self.settle_where(|offset| {

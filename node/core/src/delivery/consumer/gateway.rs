@@ -287,7 +287,7 @@ impl ConsumerGateway {
         };
         for part in parts {
             let readers = serde_json::from_slice::<Vec<NamedCursorView>>(&part);
-            views.extend(readers.map_err(|error| StreamError::Unavailable(error.to_string()))?);
+            views.extend(readers.map_err(StreamError::unavailable)?);
         }
         views.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(views)

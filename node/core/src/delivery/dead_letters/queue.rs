@@ -91,7 +91,7 @@ impl QueueOutbox<'_> {
     async fn publish(&self, batch: &Bytes, offset: i64, targets: &[Arc<Queue>]) {
         let Some(first) = targets.first() else { return };
         let Some((batch, options)) = self.dead_letter(batch, offset, first.partition_group) else { return };
-        let message = Message { batch, options, unconfirmed: true };
+        let message = Message { batch, options, unconfirmed: true, allows_duplicate: true };
         let sent = targets.iter().map(async |target| {
             let publish = || self.gateway.publish_to(Permit::node(target.clone()), message.clone());
             while publish().await.is_err_and(|error| error != PublishError::NotFound) {

@@ -88,12 +88,8 @@ fn spares_unread(call: &Call) -> bool {
     }
 }
 
-/// Rejects the call if the log is not open on this node or has expired. Also rejects reads during a restore.
+/// Rejects the call if the log has expired. Also rejects reads during a restore.
 async fn check_serves(log: &ServedLog, call: &Call) -> Result<()> {
-    // `Seen` is exempt because the leader sends it to followers, whose logs are never open.
-    if !log.is_open() && !matches!(call, Call::Seen(_)) {
-        return Err(CallError::Retry);
-    }
     if log.has_expired() {
         return Err(StreamRefusal::Id(UnmetCondition::Expired.into()).into());
     }

@@ -23,8 +23,11 @@ pub use self::link::Subscription;
 pub(crate) use self::link::{BACKOFF, Link};
 use crate::access::{Permit, Read, Write};
 use crate::delivery::context::DeliveryContext;
+use crate::delivery::queue::responses::MAYBE_CHANGED;
 use crate::delivery::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
+use crate::peer::link::Failure;
 use crate::rpc::queues::{QueueCounts, Request, Response};
+use crate::rpc::repeats::{OUTCOME_UNKNOWN, Repeat};
 
 /// How long a publish with a confirm waits for a leader, and how long a small publish waits for the leader's response.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -199,15 +202,15 @@ impl QueueGateway {
                 if self.0.context.is_deleted(queue) {
                     return Err(ConsumeError::NotFound);
                 }
-                if let Some(leader) = self.0.context.router.leader(queue.partition_group).node
-                    && let Ok((response, parts)) = self
-                        .0
-                        .context
-                        .send_to_leader(leader, queue.partition_group, request.clone(), parts.to_vec())
-                        .await
-                    && response != Response::NotHere
-                {
-                    return Ok((response, parts));
+                let group = queue.partition_group;
+                if let Some(leader) = self.0.context.router.leader(group).node {
+                    match self.0.context.send_to_leader(leader, group, request.clone(), parts.to_vec()).await {
+                        Ok((MAYBE_CHANGED, _)) | Err(Failure::Broken(_)) if request.repeat() == Repeat::Never => {
+                            return Err(ConsumeError::Unavailable(OUTCOME_UNKNOWN.to_owned()));
+                        }
+                        Ok((Response::NotHere, _)) | Err(_) => {}
+                        Ok(response) => return Ok(response),
+                    }
                 }
                 tokio::time::sleep(pauses.take()).await;
             }

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::leader::recent_appends::RecentAppends;
 use super::leader::stats::{LeaderStats, Length, Meter};
 use super::pipelines::Pipelines;
+use super::responses::MAYBE_CHANGED;
 use super::sync_state::{Ranks, SyncStates};
 use crate::rpc::queues::{Attachment, ConsumerState, Response, Settled};
 use crate::rpc::tools::QueueCursorView;
@@ -69,9 +70,8 @@ pub(crate) enum Command {
     },
     /// Reports that the log no longer contains the records at these offsets.
     Missing(Vec<i64>),
-    /// Asks the loop to read the rest of the log's tail into `RecentAppends`, because an append waits to be checked for
-    /// duplicates.
-    ReadTail,
+    /// Asks the loop to continue the search of `RecentAppends` toward this offset, for a resent publish.
+    SearchBack(i64),
     Purge(ReplySender),
     Count(ReplySender),
     /// Like `Count`, but for a `queue.declare` that is not passive, which renews the queue.
@@ -114,22 +114,25 @@ impl QueueHandle {
         *self.recent.lock() = Arc::new(recent);
     }
 
-    /// Returns the last appends of earlier leaders, for detecting resent publishes. The result is empty once no gateway
-    /// can resend them.
+    /// Returns the last appends of earlier leaders, for detecting resent publishes.
     pub fn recent(&self) -> Arc<RecentAppends> {
         let mut recent = self.recent.lock();
-        if recent.is_over() {
-            *recent = Arc::default();
+        if let Some(unsearched) = recent.expired() {
+            *recent = Arc::new(unsearched);
         }
         recent.clone()
     }
 
     /// Queues a command before it returns, so commands keep the order of the calls. The future yields the loop's
-    /// response, or `NotHere` if the channel is full or the loop drops the command.
+    /// response, or `NotHere` if the channel is full or the loop drops the command. A dropped purge or seek yields
+    /// `MAYBE_CHANGED` instead.
     pub fn ask(&self, command: impl FnOnce(ReplySender) -> Command) -> BoxFuture<'static, Response> {
         let (responder, answer) = oneshot::channel();
-        let queued = self.commands.try_send(command(responder)).is_ok();
-        Box::pin(async move { if queued { answer.await.unwrap_or(Response::NotHere) } else { Response::NotHere } })
+        let command = command(responder);
+        let is_change = matches!(command, Command::Purge(_) | Command::Seek { .. });
+        let if_dropped = if is_change { MAYBE_CHANGED } else { Response::NotHere };
+        let queued = self.commands.try_send(command).is_ok();
+        Box::pin(async move { if queued { answer.await.unwrap_or(if_dropped) } else { Response::NotHere } })
     }
 
     /// Returns whether any command waits for the leader's loop.
@@ -158,9 +161,9 @@ impl QueueHandle {
         }
     }
 
-    /// Asks the leader's loop to read the rest of the log's tail, which completes the result of `recent`.
-    pub fn read_tail(&self) {
-        let _asked_again = self.commands.try_send(Command::ReadTail);
+    /// Asks the leader's loop to extend the result of `recent` toward the offset `floor`.
+    pub fn search_back(&self, floor: i64) {
+        let _asked_again = self.commands.try_send(Command::SearchBack(floor));
     }
 
     /// Locks the statistics that the leader's loop published in its last iteration.
@@ -186,7 +189,7 @@ impl Command {
             | Command::Count(responder)
             | Command::Renew(responder)
             | Command::Recount(responder) => drop(responder.send(Response::NotHere)),
-            Command::View { .. } | Command::Length(_) | Command::Missing(_) | Command::ReadTail => {}
+            Command::View { .. } | Command::Length(_) | Command::Missing(_) | Command::SearchBack(_) => {}
         }
     }
 }

@@ -18,7 +18,8 @@
 //!
 //! On failover (`role.rs`), the new leader reads the log's tail to recognize resent publishes (`recent_appends.rs`),
 //! and asks every live node which messages its consumers hold (`discovery.rs`). Unsettled messages that no consumer
-//! claims are redelivered. Gateways keep each settlement until it is committed, and resend it to the new leader.
+//! claims are redelivered. Gateways keep each settlement until it is committed, and resend it to the new leader. Before
+//! a planned transfer, the old leader records which messages it has delivered (`transfer.rs`).
 pub(crate) mod append;
 mod auto_delete;
 mod body_sizes;
@@ -41,6 +42,7 @@ pub(crate) mod stats;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod transfer;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,6 +68,7 @@ use self::pending::{Decided, InFlight, PendingCommit};
 use self::push::Pushed;
 use self::recent_appends::RecentAppends;
 use self::timers::{GATEWAY_CHECK_INTERVAL, Timers};
+use self::transfer::DeliveryRecord;
 use super::gateway::QueueGateway;
 use super::now::Now;
 use crate::delivery::dead_letters::Round;
@@ -169,6 +172,7 @@ impl Leader {
         let mut status = raft.status();
         let mut applied = raft.applied();
         let mut rules = self.log.watch_rules();
+        let mut transfers = self.log.local.transfers().subscribe();
         loop {
             self.follow_role();
             // Read the clock once: a message that comes due between two readings would get no timer.
@@ -193,6 +197,7 @@ impl Leader {
                 () = auto_delete::replaced(&mut self.background.deletion) => self.restart(),
                 Some(()) = self.discovery.answered() => {}
                 Ok(()) = rules.changed() => self.deliveries.set_rules(&self.log.rules()),
+                Ok(()) = transfers.changed() => {}
                 command = commands.recv(), if takes_commands => match command {
                     Some(command) => self.take_batch(command, &mut commands),
                     None => break,
@@ -226,10 +231,11 @@ impl Leader {
         self.log.open.load(Ordering::Relaxed)
     }
 
-    /// Whether a new leader must delay delivery, because gateways may still claim messages that an earlier leader
-    /// delivered, or report the single active consumer.
+    /// Whether the leader must delay delivery. It does so during a planned transfer, and while gateways may still claim
+    /// messages that an earlier leader delivered, or report the single active consumer.
     fn holds_back(&self) -> bool {
-        !self.discovery.is_over() && (self.has_old() || self.log.rules().single_active_consumer)
+        let is_discovering = !self.discovery.is_over() && (self.has_old() || self.log.rules().single_active_consumer);
+        is_discovering || DeliveryRecord::of(self) != DeliveryRecord::Absent
     }
 
     /// Whether an earlier leader may have delivered messages that are still unsettled.
@@ -259,6 +265,7 @@ impl Leader {
                 self.answer_length_requests(now, is_offered);
             }
         }
+        self.follow_transfers();
         self.propose();
     }
 

@@ -12,6 +12,14 @@ use crate::rpc::queues::{ConsumerRefused, Request, Response, Unpublished};
 /// only to dead letters.
 pub(crate) const MAYBE_APPENDED: Unpublished = Unpublished::Early;
 
+/// The text of `Unpublished::Failed` for a resent message that the leader neither stores nor confirms.
+pub(crate) const FIRST_COPY_UNKNOWN: &str =
+    "the leader changed, and the new leader cannot determine whether the record was stored";
+
+/// The response to a purge or a seek whose leader was deposed before the commit. `Full` otherwise applies only to
+/// mailboxes, and no release repeats a request after it.
+pub(crate) const MAYBE_CHANGED: Response = Response::Full;
+
 /// A gateway's response to `Request::ReportConsumers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GatewayState {

@@ -123,6 +123,6 @@ impl ShareGroupGateway {
 fn unserved(error: CallError) -> StreamError {
     match error {
         CallError::Refused(refusal) => refusal.into(),
-        other => StreamError::Unavailable(other.to_string()),
+        other => StreamError::unavailable(other),
     }
 }

@@ -1,6 +1,7 @@
 //! Appends to, reads, waits for and trims streams on the gateway, the node that the client is connected to.
 //!
 //! Invariant: a request is retried, across leader changes, until a leader responds or `LEADER_TIMEOUT` passes.
+//! If an attempt may have taken effect, `rpc/repeats.rs` decides whether the next one can give the true response.
 mod deletion;
 mod expiry;
 pub(crate) mod keyed;
@@ -34,7 +35,9 @@ use crate::delivery::{
 use crate::log::InvalidBatch;
 use crate::message::nats::is_deletion;
 use crate::message::{PROPERTIES, marked, without_foreign_user_ids};
+use crate::peer::link::Failure;
 use crate::rpc::queues::{Request, Response};
+use crate::rpc::repeats::{OUTCOME_UNKNOWN, Repeat};
 use crate::rpc::streams::{Call, CallError, Outcome};
 
 /// The minimum time that a leader has to respond to a request.
@@ -66,8 +69,32 @@ pub enum StreamError {
     #[error("{0}")]
     Limit(String),
     /// The outcome is unknown: the request may have taken effect.
+    #[error(transparent)]
+    Unavailable(Unavailability),
+}
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Unavailability {
     #[error("the stream is unavailable: {0}")]
-    Unavailable(String),
+    NoResponse(String),
+    /// The log has a leader again, but only the lost response of an earlier attempt could tell the result.
+    #[error("{OUTCOME_UNKNOWN}")]
+    ResultLost,
+}
+
+impl StreamError {
+    pub(crate) fn unavailable(why: impl ToString) -> Self {
+        Self::Unavailable(Unavailability::NoResponse(why.to_string()))
+    }
+}
+
+/// For a caller that does not need the number of records that it has deleted or acknowledged. Such a request is
+/// complete even if that number is lost.
+pub fn without_count(result: Result<u64, StreamError>) -> Result<(), StreamError> {
+    match result {
+        Ok(_) | Err(StreamError::Unavailable(Unavailability::ResultLost)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 impl From<DiskQuotaReached> for StreamError {
@@ -117,14 +144,16 @@ impl StreamGateway {
         entry: &NewEntry<'_>,
     ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
         self.context().check_disk_quota(stream.queue().topic)?;
-        self.append_without_quota(stream, entry)
+        self.append_without_quota(stream, entry, false)
     }
 
-    /// Like [`Self::append`], for a caller that enforces the disk quota itself.
+    /// Like [`Self::append`], for a caller that enforces the disk quota itself. See
+    /// [`Message::allows_duplicate`].
     pub(crate) fn append_without_quota(
         &self,
         stream: &Permit<Write, StreamHandle>,
         entry: &NewEntry<'_>,
+        allows_duplicate: bool,
     ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
         self.context().image.borrow().require(Level::V4)?;
         if !matches!(entry.id, WantedId::Next | WantedId::NextIf(_)) {
@@ -160,20 +189,21 @@ impl StreamGateway {
         // Below storage level 5, an append cannot carry a trim.
         let id =
             if self.context().image.borrow().require(Level::V5).is_ok() { entry.id } else { entry.id.without_trim() };
-        let appended = self.0.queues.publish(queue, Message { batch, options, unconfirmed: false }, Some(id));
+        let message = Message { batch, options, unconfirmed: false, allows_duplicate };
+        let appended = self.0.queues.publish(queue, message, Some(id));
         let gateway = self.clone();
         let stream = StreamHandle::clone(stream);
         Ok(Box::pin(async move {
             match appended.await {
                 Ok(Some(position)) => Ok(position),
-                Ok(None) => Err(StreamError::Unavailable("the record is stored, but its id is not known".to_owned())),
+                Ok(None) => Err(StreamError::unavailable("the record is stored, but its id is not known")),
                 Err(PublishError::NotFound) => Err(StreamError::Deleted),
                 Err(PublishError::Id(refusal)) => {
                     Err(Box::pin(gateway.error_for(&stream, StreamRefusal::Id(refusal))).await)
                 }
                 Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
                 Err(PublishError::DiskQuota(reached)) => Err(StreamError::from(reached)),
-                Err(PublishError::Unavailable(why)) => Err(StreamError::Unavailable(why)),
+                Err(PublishError::Unavailable(why)) => Err(StreamError::unavailable(why)),
             }
         }))
     }
@@ -396,8 +426,7 @@ impl StreamGateway {
         }
     }
 
-    /// Sends a request that changes the log, and returns the number of items changed. After a retry, that number may
-    /// omit what an earlier attempt changed.
+    /// Sends a request that changes the log, and returns the number of items changed.
     pub(crate) async fn change(&self, stream: &StreamHandle, call: Call) -> Result<u64, StreamError> {
         match self.call(stream, call).await?.0 {
             Outcome::Changed(count) => Ok(count),
@@ -415,23 +444,12 @@ impl StreamGateway {
         self.request(stream, Request::Stream(call), Vec::new())
     }
 
+    /// Sends `request` to the current leader until a leader responds or `LEADER_TIMEOUT` passes.
     async fn request(
         &self,
         stream: &StreamHandle,
         request: Request,
         parts: Vec<Bytes>,
-    ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
-        self.request_counting(stream, request, parts, &mut 0).await
-    }
-
-    /// Sends `request` to the current leader until a leader responds or `LEADER_TIMEOUT` passes. Increments `attempts`
-    /// for each send, so that the caller can tell whether the request may have run twice.
-    async fn request_counting(
-        &self,
-        stream: &StreamHandle,
-        request: Request,
-        parts: Vec<Bytes>,
-        attempts: &mut u32,
     ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
         self.context().image.borrow().require(Level::V4)?;
         if matches!(&request, Request::Stream(call) if call.has_long_name()) {
@@ -440,29 +458,27 @@ impl StreamGateway {
 
         let until = Instant::now() + LEADER_TIMEOUT;
         let mut pauses = BACKOFF;
+        let mut may_have_run = false;
         while Instant::now() < until {
             if let Some(leader) = self.context().router.leader(stream.group()).node {
-                *attempts += 1;
                 let response = self.context().send_to_leader(leader, stream.group(), request.clone(), parts.clone());
                 // A large response may take long on a slow link, where a retry would only queue another copy behind it.
                 let deadline = until.max(Instant::now() + ATTEMPT_TIMEOUT);
                 match self.context().peers.await_queue_response(leader, deadline, response).await {
-                    Some(Ok((Response::Stream(Ok(outcome)), parts))) => return Ok((outcome, parts)),
-                    Some(Ok((Response::Stream(Err(unserved)), _))) => match unserved {
-                        CallError::Retry => {}
-                        CallError::Refused(refusal) => {
-                            // The leader rejects a Redis group command on a cursor with leases with `Exists`. The check
-                            // of the log's kind gives the client a more helpful error.
-                            if refusal == StreamRefusal::Exists && matches!(request, Request::Stream(Call::Cursor(..)))
-                            {
-                                self.check_kind(stream, LogOperation::RedisUseConsumer)?;
-                            }
-                            return Err(Box::pin(self.error_for(stream, refusal)).await);
+                    Some(Ok((Response::NotHere, _)) | Err(Failure::Unreachable(_))) => {}
+                    Some(Ok((Response::Stream(result), parts))) if result != Err(CallError::Retry) => {
+                        if may_have_run && !request.repeat().believes(result.as_ref().ok()) {
+                            return Err(StreamError::Unavailable(Unavailability::ResultLost));
                         }
-                        CallError::NotPulled(why) => return Err(why.into()),
-                        CallError::CursorsMax(_) => return Err(StreamError::Limit(unserved.to_string())),
-                    },
-                    _ => {}
+                        return match result {
+                            Ok(outcome) => Ok((outcome, parts)),
+                            Err(error) => Err(Box::pin(self.rejection(stream, &request, error)).await),
+                        };
+                    }
+                    _ if request.repeat() == Repeat::Never => {
+                        return Err(StreamError::Unavailable(Unavailability::ResultLost));
+                    }
+                    _ => may_have_run = true,
                 }
             }
             if self.context().is_deleted(stream.queue()) {
@@ -475,12 +491,28 @@ impl StreamGateway {
         match self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await {
             true => Err(StreamError::Deleted),
             false => {
-                Err(StreamError::Unavailable(format!("no leader was available for {} s", LEADER_TIMEOUT.as_secs())))
+                Err(StreamError::unavailable(format!("no leader was available for {} s", LEADER_TIMEOUT.as_secs())))
             }
+        }
+    }
+
+    async fn rejection(&self, stream: &StreamHandle, request: &Request, error: CallError) -> StreamError {
+        match error {
+            // The leader rejects a Redis group command on a cursor with leases with `Exists`. The check of the log's
+            // kind gives the client a more helpful error.
+            CallError::Refused(refusal @ StreamRefusal::Exists)
+                if matches!(request, Request::Stream(Call::Cursor(..))) =>
+            {
+                self.check_kind(stream, LogOperation::RedisUseConsumer).err().unwrap_or(refusal.into())
+            }
+            CallError::Refused(refusal) => self.error_for(stream, refusal).await,
+            CallError::NotPulled(why) => why.into(),
+            CallError::CursorsMax(_) => StreamError::Limit(error.to_string()),
+            CallError::Retry => StreamError::unavailable(error),
         }
     }
 }
 
 pub(crate) fn unexpected(outcome: &Outcome) -> StreamError {
-    StreamError::Unavailable(format!("unexpected response {outcome:?}"))
+    StreamError::unavailable(format!("unexpected response {outcome:?}"))
 }

@@ -2,7 +2,6 @@
 //! for the coordinator's word, with only its producer's later batches for that partition behind it.
 //! Invariants: those batches reach the log in the order of the calls; each list of them has one task that empties it.
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
@@ -12,14 +11,14 @@ use model::record::BatchFacts;
 use model::transaction::{Begin, End, Outcome, ProducerEpoch, digest};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::abandoned::{ProduceConnection, reject_reused_sequence};
 use super::{TransactionError, topic_partition};
 use crate::access::{Permit, TransactionalId, Write};
 use crate::base::{Error, PartitionRef};
 use crate::groups::{CoordinatorError, Groups};
-use crate::log::{AppendRequest, AppendResult, Log};
+use crate::log::{AppendRequest, AppendResult, Log, knows_producer};
 use crate::router::AppendBudget;
 use crate::router::budget::Admission;
 use crate::rpc::transactions::{ITEMS_PER_QUESTION, Verification};
@@ -29,9 +28,6 @@ use crate::rpc::transactions::{ITEMS_PER_QUESTION, Verification};
 const BUDGET_PART: usize = 4;
 /// What a waiting batch costs beyond its bytes.
 const WAITING_BYTES: usize = 512;
-/// How long a refused batch keeps its place. By then its client has read the refusal, or has given up the request.
-const GAP_TIMEOUT: Duration = Duration::from_secs(60);
-const GAPS_MAX: usize = 10_000;
 /// The table of connections is emptied at this size. Each active producer enters it again with its next batch.
 const CONNECTIONS_MAX: usize = 50_000;
 
@@ -52,16 +48,8 @@ impl Unverified {
 struct Lists {
     /// The batches that wait for a coordinator, oldest first.
     waiting: BTreeMap<(PartitionRef, Writer), Vec<Waiting>>,
-    gaps: BTreeMap<(PartitionRef, Writer), Gap>,
     /// Only for producers of the older protocol.
     connections: BTreeMap<(PartitionRef, Writer), ProduceConnection>,
-}
-
-/// A batch that its client has to send again. A partition takes any sequence from a producer that it does not know.
-/// If a later batch came first, librdkafka would count this one as written, and commit the transaction without it.
-struct Gap {
-    sequence: i32,
-    until: Instant,
 }
 
 impl Lists {
@@ -70,20 +58,6 @@ impl Lists {
             self.connections.clear();
         }
         self.connections.entry(key).or_default()
-    }
-
-    fn note_gap(&mut self, key: (PartitionRef, Writer), sequence: i32) {
-        let now = Instant::now();
-        if self.gaps.len() >= GAPS_MAX {
-            self.gaps.retain(|_, gap| now < gap.until);
-        }
-        if self.gaps.len() < GAPS_MAX && !self.is_behind_gap(key, sequence) {
-            self.gaps.insert(key, Gap { sequence, until: now + GAP_TIMEOUT });
-        }
-    }
-
-    fn is_behind_gap(&self, key: (PartitionRef, Writer), sequence: i32) -> bool {
-        self.gaps.get(&key).is_some_and(|gap| gap.sequence < sequence && Instant::now() < gap.until)
     }
 }
 
@@ -144,11 +118,6 @@ impl Groups {
         (open.producer == writer.producer && open.begin.digest == writer.digest).then_some(open.begin)
     }
 
-    fn knows_producer(&self, partition: PartitionRef, id: i64) -> bool {
-        let Ok(local) = self.0.log.led(partition, None) else { return false };
-        local.raft().partition(|log| log.producers().get(id).is_some()) == Some(true)
-    }
-
     fn append_in_transaction(&self, request: AppendRequest, begin: Begin) -> Result<Appending, TransactionError> {
         let appending = self.0.log.try_append(AppendRequest { begin: Some(begin), ..request })?;
         Ok(Box::pin(appending.map(|appended| match appended {
@@ -166,7 +135,8 @@ impl Groups {
         let mut lists = self.0.unverified.lists.lock();
         let key = (partition, writer);
         for Waiting { request, sequence, is_v2, reply_to, .. } in lists.waiting.remove(&key).unwrap_or_default() {
-            if is_v2 && sequence != 0 && verdict.is_ok() && !self.knows_producer(partition, writer.producer.id) {
+            if is_v2 && sequence != 0 && verdict.is_ok() && !knows_producer(&self.0.log, partition, writer.producer.id)
+            {
                 require_sequence_zero(&self.0.log, partition, writer.producer);
             }
             let appending = verdict.clone().and_then(|begin| self.append_in_transaction(request, begin));
@@ -177,10 +147,7 @@ impl Groups {
                 }
                 // A final refusal leaves no gap: the client gives up the transaction.
                 Err(TransactionError::Refused(code)) if *code != TransactionCode::ConcurrentTransactions => {}
-                Err(error) => {
-                    lists.note_gap(key, sequence);
-                    verdict = Err(error.clone());
-                }
+                Err(error) => verdict = Err(error.clone()),
                 Ok(_) => {}
             }
             let _gone = reply_to.send(appending);
@@ -241,13 +208,9 @@ impl TransactionalProduce {
             drop(lists);
             return groups.append_in_transaction(request, begin);
         }
-        if lists.is_behind_gap(key, sequence) && !groups.knows_producer(partition, writer.producer.id) {
-            return Err(TransactionError::Unverified);
-        }
 
         let bytes = WAITING_BYTES + request.batches.iter().map(Bytes::len).sum::<usize>();
         let admission = groups.0.unverified.budget.admit(bytes).ok_or(Error::Busy)?;
-        lists.gaps.remove(&key);
         let list = lists.waiting.entry(key).or_default();
         if list.is_empty() {
             self.unverified.push(partition);

@@ -108,7 +108,7 @@ impl Publication {
 
     /// A copy for each queue; behind a delayed exchange, a delayed one.
     fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, InvalidMessage> {
-        let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, .. } = *self;
+        let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, allows_duplicate, .. } = *self;
         let keys: Vec<_> = self.keys.iter().map(key_text).collect();
         let keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
         let delay_ms = delay::read(&headers.0);
@@ -125,7 +125,7 @@ impl Publication {
 
         let mut copies = Vec::with_capacity(queues.len() + late.len());
         if !queues.is_empty() {
-            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };
+            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed, allows_duplicate };
             copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
         }
         if !late.is_empty() {
@@ -135,7 +135,7 @@ impl Publication {
             })?;
             let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
             let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
-            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed };
+            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed, allows_duplicate };
             copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
         }
         Ok(copies)

@@ -68,6 +68,6 @@ impl Queues {
                 _ => sleep(POLL_INTERVAL).await,
             }
         }
-        Err(StreamError::Unavailable("the log that stores Redis strings has no leader".to_owned()))
+        Err(StreamError::unavailable("the log that stores Redis strings has no leader"))
     }
 }

@@ -374,8 +374,8 @@ impl State {
     }
 
     /// Returns whether the link may publish to the leader of `term`. It may not while a publish with an unknown outcome
-    /// waits for a later term (see `Doubt`). If the same leader outlasts that wait, such publishes fail if they have a
-    /// confirm, and are otherwise resent at the risk of a duplicate.
+    /// waits for a later term (see `Doubt`). If the same leader outlasts that wait, such publishes fail unless they
+    /// allow a duplicate.
     pub(super) fn settle_doubts(&mut self, term: u64, now: Instant) -> bool {
         let is_in_doubt = |one: &&QueuedPublish| one.doubt.as_ref().is_some_and(|doubt| doubt.term >= term);
         let Some(until) = self.publishes.front().filter(is_in_doubt).and_then(|one| Some(one.doubt.as_ref()?.until))
@@ -386,7 +386,7 @@ impl State {
             return false;
         }
         for one in std::mem::take(&mut self.publishes) {
-            if one.message.unconfirmed || !is_in_doubt(&&one) {
+            if one.message.allows_duplicate || !is_in_doubt(&&one) {
                 self.publishes.push_back(one);
                 continue;
             }
@@ -433,10 +433,22 @@ impl State {
     }
 
     /// Returns the settlements of a failed request to the front of the buffer, so that they are resent.
-    pub(super) fn settle_again(&mut self, again: Vec<PendingSettlement>) {
-        for pending in again.into_iter().rev().filter(|pending| pending.serial > self.void_serial) {
+    pub(super) fn settle_again(&mut self, mut again: Vec<PendingSettlement>) {
+        again.retain(|pending| pending.serial > self.void_serial);
+        let (done, open): (Vec<_>, Vec<_>) = again.into_iter().partition(|pending| self.is_delivered_again(pending));
+        self.settled(&done);
+        for pending in open.into_iter().rev() {
             self.settling.push_front(pending);
         }
+    }
+
+    /// Whether the settlement is a requeue, and its consumer has received the message again. A resent requeue that
+    /// counts no failure would end that new delivery.
+    fn is_delivered_again(&self, pending: &PendingSettlement) -> bool {
+        let Settled { consumer, offset, verdict, .. } = pending.settled;
+        let held = self.consumers.get(&consumer).and_then(|consumer| consumer.held.get(&offset));
+        matches!(verdict, Verdict::Release { counted: false, .. })
+            && held.is_some_and(|held| held.serial != pending.serial)
     }
 
     /// Rejects the consumers that hold messages, and drops all uncommitted settlements. After a recovery has shortened

@@ -2,20 +2,21 @@
 //! such as priority, delay and expiry, and submits the records to the partition in order. Publishers are confirmed
 //! after the commit.
 //!
-//! A stream's resent record names its *floor*, the lowest offset that its first copy may have. The append fails if the
-//! leader cannot search that far back and no deduplication key covers the record.
+//! A resent message names its *floor*, the lowest offset that its first copy may have. The append fails if the leader
+//! cannot search that far back and no deduplication key covers the message, unless the message allows a duplicate.
 //!
 //! Invariant: a message is rejected for the queue's length only while no append is in flight, and after consumers have
 //! taken what they can. A queue that rejects publishes therefore appends in rounds.
 mod expectations;
 mod headers;
+mod resends;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use model::controller::topology::{LogKind, LogOperation, Overflow};
+use model::controller::topology::{LogOperation, Overflow};
 use model::cursor::{DeadLetterMeta, MessageMeta, Once};
 use model::level::Level;
 use model::limits::CURSOR_BYTES_PUBLISHED;
@@ -24,12 +25,12 @@ use model::planted::{self, Bug};
 use model::stream::{Position, WantedId};
 use tokio::sync::oneshot;
 
-use super::recent_appends::{RecentAppends, outlasts_resend};
+use self::resends::FirstCopies;
 use super::stats::Length;
 use super::{Command, ServedLog, recent_appends};
 use crate::base::Error;
 use crate::delivery::queue::publish_trailer::PublishTrailer;
-use crate::delivery::queue::responses::MAYBE_APPENDED;
+use crate::delivery::queue::responses::{FIRST_COPY_UNKNOWN, MAYBE_APPENDED};
 use crate::message::body_sizes;
 use crate::router::{AppendChain, Committed, Refused};
 use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
@@ -39,8 +40,6 @@ use crate::rpc::queues::{Appended, DeadLetter, PublishOptions, Unpublished};
 const DELAYED_TTL_MS_MIN: i64 = 100;
 /// The deduplication window for records that request a stream id, unless the queue configures its own window.
 const DEDUP_MS: i64 = 100_000;
-const FIRST_COPY_UNKNOWN: &str =
-    "the leader changed, and the new leader cannot determine whether the record was stored";
 
 /// A published message or a dead letter that is waiting to be appended.
 struct Arrival {
@@ -50,6 +49,7 @@ struct Arrival {
     id: Option<WantedId>,
     /// The lowest offset at which the first copy may be stored, if this is a resent message.
     floor: Option<i64>,
+    allows_duplicate: bool,
     /// The only term in which the message may be appended.
     term: Option<u64>,
     chain: Option<AppendChain>,
@@ -132,23 +132,6 @@ impl ServedLog {
         key.is_some_and(|key| self.local.raft().partition(|machine| machine.knows(key, now_ms)).unwrap_or_default())
     }
 
-    /// Looks up the first copies of resent writes to the log of Redis strings. Returns `None` for other logs, or if no
-    /// arrival is a resend.
-    ///
-    /// That log forgets the deduplication keys of old writes. A `SET` that was applied twice would undo a later write,
-    /// or fail its condition against its own first copy.
-    fn resent_strings(&self, arrivals: &VecDeque<Arrival>) -> Option<Arc<RecentAppends>> {
-        if self.queue.kind() != LogKind::RedisStrings || planted::is(Bug::ResendJudgedAnew) {
-            return None;
-        }
-        let resent = arrivals.iter().filter(|arrival| arrival.floor.is_some());
-        let resent: Vec<(&[u8], u128)> = resent.filter_map(|one| Some((&one.batch[..], one.options.key?))).collect();
-        if resent.is_empty() {
-            return None;
-        }
-        self.local.raft().partition(|machine| Arc::new(RecentAppends::of_keys(machine, &resent)))
-    }
-
     /// Removes the writer's announcement of a trim from `id`, unless the stream is so close to its size limit that the
     /// state machine needs the announcement.
     fn needed_of(&self, id: WantedId) -> WantedId {
@@ -210,11 +193,24 @@ impl ServedLog {
     ) -> Appending {
         let trailer = PublishTrailer::from_parts(parts.get(options.len()..).unwrap_or_default());
         let mut floors = trailer.floors.into_iter();
+        let mut allows_duplicates = trailer.allows_duplicates.into_iter();
         let arrivals = options.zip(parts).map(|((options, id), batch)| {
-            let floor = floors.next().flatten();
-            Arrival { options, batch, letter: None, id, floor, term: trailer.term, chain: chain.cloned() }
+            let floor = floors.next().flatten().map(|floor| resends::narrow_floor(&self, floor, &batch));
+            // A gateway of release 0.4.0 resends a queue's message without end if the append fails.
+            let allows_duplicate = allows_duplicates.next().unwrap_or(id.is_none());
+            Arrival {
+                options,
+                batch,
+                letter: None,
+                id,
+                floor,
+                allows_duplicate,
+                term: trailer.term,
+                chain: chain.cloned(),
+            }
         });
-        self.append_all(arrivals.collect())
+        let arrivals = arrivals.collect();
+        self.append_all(arrivals)
     }
 
     /// Appends dead letters from other queues. The source queue keeps any rejected dead letters and sends them again.
@@ -226,7 +222,7 @@ impl ServedLog {
         let arrivals = letters.iter().zip(batches).map(|(letter, batch)| {
             let DeadLetter { source, number, lowest, options } = *letter;
             let letter = Some(DeadLetterMeta { source, number, lowest });
-            Arrival { options, batch, letter, id: None, floor: None, term: None, chain: None }
+            Arrival { options, batch, letter, id: None, floor: None, allows_duplicate: true, term: None, chain: None }
         });
         self.append_all(arrivals.collect()).outcomes
     }
@@ -272,26 +268,12 @@ impl ServedLog {
     /// message that fits only if consumers take earlier ones, and leaves that message for the next round.
     fn queue_some(&self, arrivals: &mut VecDeque<Arrival>, mut room: Option<Room>) -> Vec<Result<Taken, Unpublished>> {
         let now = self.context.clock.now();
-        let of_strings = self.resent_strings(arrivals);
-        let is_strings = of_strings.is_some();
-        let appended = of_strings.unwrap_or_else(|| self.queue_loop.recent());
+        let term = self.local.role().term;
+        let is_here = self.is_open() && arrivals.iter().all(|arrival| arrival.term.is_none_or(|wanted| wanted == term));
+        let first_copies = FirstCopies::of(self, arrivals);
+        let mut failed = (!is_here || first_copies.search_further(arrivals)).then_some(Unpublished::NotHere);
         let is_crowded = self.cursor(|cursor| cursor.bytes() >= CURSOR_BYTES_PUBLISHED) == Some(true);
         let mut outcomes = Vec::with_capacity(arrivals.len());
-        let mut failed: Option<Unpublished> = None;
-        let term = self.local.role().term;
-        if arrivals.iter().any(|arrival| arrival.term.is_some_and(|wanted| wanted != term)) {
-            failed = Some(Unpublished::NotHere);
-        }
-        // If a clock is wrong, the first copy of a resent record may be in the part of the tail that the takeover
-        // skipped as too old. In a busy log it may be before the tail. Read further, and make the gateway retry.
-        let needs_read = |arrival: &Arrival| {
-            let may_be_older = arrival.floor.is_some_and(|floor| appended.can_extend_to(floor));
-            (appended.is_partial() && arrival.id.is_some()) || (may_be_older && appended.find(&arrival.batch).is_none())
-        };
-        if arrivals.iter().any(needs_read) {
-            self.queue_loop.read_tail();
-            failed = Some(Unpublished::NotHere);
-        }
         let has_own_ids = self.context.image.borrow().allows(&self.queue, LogOperation::GovernTopic);
         if has_own_ids && self.awaits_upgrade() {
             self.needs_maintenance.notify_one();
@@ -299,20 +281,17 @@ impl ServedLog {
         }
 
         while let Some(arrival) = arrivals.pop_front() {
-            let is_judged_anew = planted::is(Bug::ResendJudgedAnew) && matches!(arrival.id, Some(WantedId::NextIf(_)));
-            let resent = appended.find(&arrival.batch).filter(|_| !is_judged_anew);
+            let resent = first_copies.find(&arrival);
             if resent.is_some() || self.knows(&arrival, now.earliest_ms) {
                 outcomes.push(Ok(Taken::Known(resent)));
                 continue;
             }
 
-            // The state machine recognizes a duplicate by its key within the deduplication window. Any other resend
-            // to a stream fails if its first copy cannot be ruled out, rather than risk storing a second copy.
             let mut note = self.note(&arrival, now.latest_ms);
-            let is_left_to_apply =
-                || !is_strings && note.once.is_some_and(|once| outlasts_resend(once, &arrival.batch, now.latest_ms));
-            let is_unknown = arrival.id.is_some() && arrival.floor.is_some_and(|floor| !appended.covers(floor));
-            if failed.is_none() && is_unknown && !is_left_to_apply() {
+            if failed.is_none()
+                && !arrival.allows_duplicate
+                && first_copies.may_miss(&arrival, note.once, now.latest_ms)
+            {
                 outcomes.push(Err(Unpublished::Failed(FIRST_COPY_UNKNOWN.to_owned())));
                 continue;
             }

@@ -48,7 +48,7 @@ impl Leader {
         let log = self.log.clone();
         let deadline = self.deadline(now);
         let is_own =
-            matches!(command, Command::Length(_) | Command::Missing(_) | Command::Recount(_) | Command::ReadTail);
+            matches!(command, Command::Length(_) | Command::Missing(_) | Command::Recount(_) | Command::SearchBack(_));
         if !is_own && !matches!(command, Command::Peek { .. } | Command::View { .. }) {
             self.timers.used = Instant::now();
         }
@@ -84,7 +84,7 @@ impl Leader {
                     got => drop(responder.send(got.map_or(Response::NotHere, |(got, _)| Response::Got(got)))),
                 }
             }
-            Command::ReadTail => self.read_tail(),
+            Command::SearchBack(floor) => self.search_back(floor),
             Command::Missing(offsets) => {
                 for offset in offsets {
                     self.pending.settle(offset, Verdict::Accept);

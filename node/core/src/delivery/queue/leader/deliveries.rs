@@ -10,15 +10,17 @@ mod consumers;
 mod eligibility;
 mod liveness;
 mod pushes;
+mod redelivery;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
 use model::controller::topology::Arguments;
-use model::cursor::ackset::{AckSet, ConsumerId, Dispatch, Dispatched, OffsetSet, Verdict};
+use model::cursor::ackset::{AckSet, ConsumerId, Dispatch, Dispatched, Ranges, Verdict};
 use model::planted::{self, Bug};
 
 use self::eligibility::Eligibility;
+use self::redelivery::DeliveryHistory;
 use super::Now;
 use super::silent_nodes::SilentNodes;
 use super::stats::LeaderStats;
@@ -114,14 +116,11 @@ pub(super) struct Deliveries {
     last: u64,
     /// The number of subscribed consumers. Excludes entries that only hold messages after a `basic.get` or a cancel.
     consuming: u64,
-    /// The offsets that this leader has delivered, kept to set the redelivered flag.
-    seen: OffsetSet,
+    history: DeliveryHistory,
     sent: Sent,
     silent_nodes: SilentNodes,
     /// An earlier leader may have delivered any message below this offset.
     old_below: i64,
-    /// All messages below this offset have been settled before, so they count as redelivered if a seek restores them.
-    settled_below: i64,
     eligibility: Eligibility,
     /// Whether delivery must use `deliver_by_level`, because consumers differ in priority, have their own rate limits,
     /// or are not all eligible.
@@ -135,6 +134,8 @@ impl Deliveries {
     pub(super) fn new(old_below: i64, rules: &Arguments) -> Self {
         let mut dispatch = Dispatch::default();
         dispatch.offered_below(old_below);
+        let mut history = DeliveryHistory::default();
+        history.inherit(vec![(0, old_below)]);
         Self {
             dispatch,
             gateways: BTreeMap::new(),
@@ -142,15 +143,26 @@ impl Deliveries {
             consumers: BTreeMap::new(),
             last: NOBODY.0,
             consuming: 0,
-            seen: OffsetSet::default(),
+            history,
             sent: Sent::default(),
             silent_nodes: SilentNodes::default(),
             old_below,
-            settled_below: 0,
             eligibility: Eligibility::new(rules),
             mixed: false,
             pace: rules.max_rate.map(Pace::new),
         }
+    }
+
+    /// Narrows the messages that earlier leaders may have delivered to those that the last one has recorded.
+    pub(super) fn inherit(&mut self, delivered: &Ranges) {
+        if let Some(ranges) = delivered.within(i64::MAX) {
+            self.history.inherit(ranges);
+        }
+    }
+
+    /// Returns the messages that this leader or an earlier one may have delivered.
+    pub(super) fn delivered(&self) -> Ranges {
+        self.history.ranges()
     }
 
     /// Adopts a change of the queue's consumer timeout or rate limit. An unchanged rate limit keeps its state.
@@ -270,7 +282,7 @@ impl Deliveries {
 
     /// Assigns up to `count_max` messages among all consumers that have credit, and returns how many were assigned.
     fn deliver_alike(&mut self, cursor: &AckSet, now: Now, deadline: i64, count_max: usize) -> usize {
-        self.settled_below = self.settled_below.max(cursor.state().floor);
+        self.history.note_floor(cursor.state().floor);
         let deliveries = self.dispatch.deliver(cursor, now.wall, deadline, count_max);
         for delivery in &deliveries {
             let Some(consumer) = self.consumers.get_mut(&delivery.consumer) else { continue };
@@ -283,9 +295,6 @@ impl Deliveries {
                 gateway.outbox.push_back(outgoing);
             }
         }
-        if !deliveries.is_empty() {
-            self.seen.remove(0, cursor.state().floor);
-        }
         deliveries.len()
     }
 
@@ -293,8 +302,7 @@ impl Deliveries {
     /// identifies the consumer at its gateway.
     fn outgoing(&mut self, delivery: &Dispatched, number: u64, now: Now) -> Outgoing {
         let Dispatched { offset, failures, .. } = *delivery;
-        let again = self.seen.insert(offset, offset + 1) == 0;
-        let redelivered = again || failures > 0 || offset < self.old_below.max(self.settled_below);
+        let redelivered = self.history.note_delivery(offset) || failures > 0;
         let forgets = planted::is(Bug::FailuresForgotten) && offset < self.old_below;
 
         if let Some(pace) = &mut self.pace {
@@ -340,8 +348,7 @@ impl Deliveries {
             return Some(Some(Outgoing { consumer: number, offset, failures, redelivered: true }));
         }
 
-        self.settled_below = self.settled_below.max(cursor.state().floor);
-        self.seen.remove(0, cursor.state().floor);
+        self.history.note_floor(cursor.state().floor);
         let delivery = self.dispatch.deliver_to(id, cursor, now.wall, deadline);
         Some(delivery.map(|delivery| self.outgoing(&delivery, number, now)))
     }
@@ -368,7 +375,7 @@ impl Deliveries {
         // A late acknowledgement counts even if the message has been redelivered. In a queue ordered by key, however,
         // it must not free a key that another consumer is working on. If only an earlier leader delivered the message,
         // such a consumer may exist without this leader knowing.
-        let frees_no_other = holder.is_none() && self.seen.contains(offset);
+        let frees_no_other = holder.is_none() && self.history.own.contains(offset);
         let counts_late = verdict == Verdict::Accept && (self.dispatch.keys().is_none() || frees_no_other);
         match holder {
             Some(holder) if Some(holder) == sender && cursor.exception(offset).failures == failures => {

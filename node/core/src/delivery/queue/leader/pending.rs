@@ -101,6 +101,10 @@ impl PendingCommit {
         self.commands.iter().any(|command| matches!(command, CursorCommand::Open { .. }))
     }
 
+    pub(super) fn records_deliveries(&self) -> bool {
+        self.commands.iter().any(|command| matches!(command, CursorCommand::Run { command: Command::Delivered(_), .. }))
+    }
+
     pub(super) fn purges(&self) -> bool {
         self.changes.iter().any(|(change, _)| matches!(change, Change::Purge))
     }
@@ -188,6 +192,12 @@ impl PendingCommit {
                 *verdict = Verdict::Release { counted: false, delay_ms: None };
             }
         }
+    }
+
+    /// Drops the purges and seeks of an entry that may yet commit, which tells their callers that the outcome is
+    /// unknown.
+    fn without_changes(self) -> Self {
+        Self { changes: Vec::new(), ..self }
     }
 
     /// Responds to all waiting callers with `NotHere` and drops their purges and seeks. Settlements are kept.
@@ -338,6 +348,9 @@ pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
     let Some(InFlight { pending, first_change, .. }) = in_flight.take() else { return std::future::pending().await };
     match outcome {
         Ok(replies) => pending.committed(replies, first_change),
+        Err(why @ NotCommitted::Proposal(ProposeError::Lost { .. } | ProposeError::Closed(_))) => {
+            Decided::Failed(pending.without_changes(), why)
+        }
         Err(why) => Decided::Failed(pending, why),
     }
 }
@@ -345,6 +358,10 @@ pub(super) async fn decided(in_flight: &mut Option<InFlight>) -> Decided {
 impl InFlight {
     pub(super) fn configures(&self) -> bool {
         self.pending.configures()
+    }
+
+    pub(super) fn records_deliveries(&self) -> bool {
+        self.pending.records_deliveries()
     }
 
     pub(super) fn deaths(&self) -> usize {
@@ -365,9 +382,9 @@ impl InFlight {
         self.pending.answer_after_commit(responder, Response::Done);
     }
 
-    /// Stops waiting for the entry, and responds to all of its callers with `NotHere`.
-    pub(super) fn refuse(mut self) {
-        self.pending.dismiss();
+    /// Stops waiting for the entry, and responds to all of its callers.
+    pub(super) fn refuse(self) {
+        self.pending.without_changes().dismiss();
     }
 }
 

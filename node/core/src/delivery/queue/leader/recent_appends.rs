@@ -1,43 +1,46 @@
 //! Lets a new leader recognize publishes that an earlier leader has already appended.
 //!
 //! A gateway stamps each publish with a *mark*, a timestamp and a number, and resends the publish if the leader fails.
-//! The next leader reads the marks in the log's tail, and confirms the publishes that it finds there without appending
-//! them again. The mark of a deleted record is lost.
+//! The next leader searches the log backwards for marks, and confirms the publishes that it finds without appending
+//! them again. It reads only a short tail before it opens the log. If a resent message may be further back, the search
+//! continues in the background while that message's gateway retries.
 //!
-//! The marks are bounded in number by `RECORDS_MAX`, and in time by `gateway::LEADER_TIMEOUT`. Records that look too
-//! old to be resent are read only once a writer requests a stream id. An idle log therefore costs no read, and a
-//! stream's deduplication does not depend on clocks. Records before the tail are read only if a resent message may be
-//! among them.
+//! Invariant: the leader knows which offsets it has searched. If the first copy may be anywhere else, because records
+//! are deleted or the search has reached its limits, the outcome of the publish is unknown.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use model::cursor::Once;
 use model::partition::PartitionMachine;
+use model::planted::{self, Bug};
 use model::record::BatchFacts;
 use model::stream::Position;
 use tokio::time::Instant;
 
+use crate::base::Error;
 use crate::delivery::context::DeliveryContext;
 use crate::delivery::queue::gateway::{LEADER_TIMEOUT, WINDOW_BYTES, WINDOW_MESSAGES};
 use crate::delivery::records::Visibility;
 use crate::router::LocalPartition;
 
-/// The maximum number of records at the end of the log that a new leader searches for resent publishes.
-/// This covers the messages that eight gateways can have in flight.
-const RECORDS_MAX: i64 = 8 * WINDOW_MESSAGES as i64;
-/// The number of records in the log's tail, which a new leader reads before it opens the log.
-const TAIL_RECORDS: i64 = 4_096;
-/// The search before the tail ends after this many bytes.
-const OLDER_BYTES_MAX: usize = 8 * WINDOW_BYTES;
-/// The maximum number of records in one read of the log's tail.
-const READ_MAX: i64 = 512;
-/// The byte limit of one read of the log's tail. A single larger record is still read.
+/// The search ends once it has this many marks, which take about 10 MiB.
+const MARKS_MAX: usize = 32 * WINDOW_MESSAGES;
+/// The search ends after this many bytes, because the publishes of a resending gateway wait for it.
+const SEARCH_BYTES_MAX: usize = 64 * WINDOW_BYTES;
+/// One step of the search ends after this many bytes. A new leader takes one step before it opens the log.
+const STEP_BYTES: usize = WINDOW_BYTES;
+/// The most records of that first step, and of any single read.
+const TAIL_RECORDS: i64 = WINDOW_MESSAGES as i64;
+/// The most records in one read where compaction has moved them, and their sizes are therefore not known.
+const MOVED_READ_RECORDS: i64 = 16;
+/// What an offset without a record counts toward the limits in bytes.
+const DELETED_RECORD_BYTES: usize = 256;
+/// The byte limit of one read. A single larger record is still read.
 const READ_BYTES: usize = 1 << 20;
-/// The tolerated skew between this node's clock and the clock of the gateway that timestamped a record.
-const CLOCKS_DIFFER_MS: i64 = 60_000;
+/// The first step skips records older than this. Few gateways resend those, even if their clocks are wrong.
+const TAIL_AGE_MS: i64 = 90_000;
 
 /// Identifies a publish across resends by the timestamp and the number that its gateway assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,20 +62,26 @@ impl Mark {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentAppends {
     marks: BTreeMap<Mark, Position>,
+    /// The log as it was when this leader took over.
+    inherited: Range<i64>,
+    /// The search has read the inherited records from this offset on.
+    searched_from: i64,
+    /// Records below this offset may have been deleted.
+    complete_from: i64,
+    searched_bytes: usize,
+    /// When the marks are discarded to free their memory.
     until: Option<Instant>,
-    /// The offsets of the log's tail that have not been read yet.
-    unread: Range<i64>,
-    /// The offsets before the tail that `read_more` can still search.
-    older: Range<i64>,
-    /// The offset below which marks may be unknown, because records are deleted, unreadable or too far back.
-    known_from: i64,
 }
 
 impl RecentAppends {
+    fn unsearched(inherited: Range<i64>) -> Self {
+        Self { searched_from: inherited.end, complete_from: inherited.start, inherited, ..Self::default() }
+    }
+
     /// Finds the first copies of the `resent` batches by their deduplication keys instead of reading the log. This
     /// requires a log in which every record has such a key; the keys outlast the records.
     pub(super) fn of_keys(machine: &PartitionMachine, resent: &[(&[u8], u128)]) -> Self {
-        let mut recent = Self { known_from: machine.stream().originals_from(machine.extent()), ..Self::default() };
+        let mut recent = Self { complete_from: machine.stream().originals_from(machine.extent()), ..Self::default() };
         for (batch, key) in resent {
             if let (Ok(facts), Some(position)) = (BatchFacts::read(batch), machine.stream().original(*key)) {
                 recent.add(&facts, position);
@@ -93,89 +102,81 @@ impl RecentAppends {
         self.marks.get(&Mark::of(&BatchFacts::read(batch).ok()?)?).copied()
     }
 
-    /// Whether `find` would detect a first copy at the offset `floor` or later, once nothing is left to read.
+    /// Whether `find` detects every first copy at the offset `floor` or later.
     pub(super) fn covers(&self, floor: i64) -> bool {
-        floor >= self.known_from
+        floor >= self.searched_from.max(self.complete_from) || planted::is(Bug::UnfoundResendAppended)
     }
 
-    /// Whether part of the log's tail is unread, so that `find` may miss a duplicate.
-    pub(super) fn is_partial(&self) -> bool {
-        !self.unread.is_empty()
-    }
-
-    /// Whether `read_more` can search records before the tail that have the offset `floor` or a later one.
+    /// Whether `search` would read further records at the offset `floor` or later.
     pub(super) fn can_extend_to(&self, floor: i64) -> bool {
-        !self.older.is_empty() && floor < self.older.end
+        let has_room = self.marks.len() < MARKS_MAX && self.searched_bytes < SEARCH_BYTES_MAX;
+        has_room && floor.max(self.inherited.start) < self.searched_from
     }
 
-    /// Reads the rest of the tail or, if the tail is complete, the records before it.
-    pub(super) async fn read_more(mut self, context: DeliveryContext, local: Arc<LocalPartition>) -> Self {
-        let mut bytes_max = usize::MAX;
-        if !self.is_partial() {
-            self.unread = std::mem::take(&mut self.older);
-            bytes_max = OLDER_BYTES_MAX;
-        }
-        self.read_back(context, local, i64::MIN, bytes_max).await
-    }
+    /// Takes one step of the search toward the offset `floor`. A read error ends the search.
+    pub(super) async fn search(mut self, context: DeliveryContext, local: Arc<LocalPartition>, floor: i64) -> Self {
+        let step_end = self.searched_bytes + STEP_BYTES;
+        while self.can_extend_to(floor) && self.searched_bytes < step_end {
+            // The points of the sparse index are a bounded number of bytes apart.
+            let end = self.searched_from;
+            let point = local.raft().partition(|machine| machine.locate(end - 1)).flatten();
+            let start = point.map_or(end - MOVED_READ_RECORDS, |point| point.base_offset.max(end - TAIL_RECORDS));
+            let start = start.max(floor).max(self.inherited.start);
 
-    /// Ends the search, and leaves the marks below the offset `end` unknown.
-    fn stop_at(self, end: i64) -> Self {
-        Self { unread: Range::default(), older: Range::default(), known_from: self.known_from.max(end), ..self }
-    }
-
-    /// Removes and returns the newest `READ_MAX` unread offsets, or `None` if the whole tail has been read.
-    fn next_read(&mut self) -> Option<Range<i64>> {
-        let next = self.unread.start.max(self.unread.end - READ_MAX)..self.unread.end;
-        self.unread.end = next.start;
-        Some(next).filter(|next| !next.is_empty())
-    }
-
-    /// Collects marks from the unread tail, newest first, until all records of one read are older than `oldest_ms`. A
-    /// read error ends the search and leaves the remaining marks unknown, and so does reading more than `bytes_max`.
-    async fn read_back(
-        mut self,
-        context: DeliveryContext,
-        local: Arc<LocalPartition>,
-        oldest_ms: i64,
-        bytes_max: usize,
-    ) -> Self {
-        let mut bytes = 0;
-        while let Some(Range { start: mut next, end }) = self.next_read() {
-            let mut newest = i64::MIN;
-            while next < end {
-                if bytes > bytes_max {
-                    return self.stop_at(end);
-                }
-                let offsets: Vec<i64> = (next..end).collect();
-                // Read uncommitted records too: a message may follow an open transaction, and a transaction marker must
-                // not be mistaken for a deleted record.
-                let Ok(found) = context.records().records_among(Visibility::All, &local, &offsets, READ_BYTES).await
-                else {
-                    return self.stop_at(end);
-                };
-                if let Some(deleted) = found.missing.last() {
-                    self.known_from = self.known_from.max(deleted + 1);
-                }
-                for (offset, (_, batch)) in found.batches {
-                    let Ok(facts) = BatchFacts::read_thinned(&batch) else { continue };
-                    let id = local.raft().partition(|machine| machine.stream().id_of(offset, facts.max_timestamp));
-                    self.add(&facts, Position { offset, id: id.unwrap_or_default() });
-                    bytes += batch.len() / usize::try_from(facts.record_count).unwrap_or(1).max(1);
-                    newest = newest.max(facts.max_timestamp);
-                }
-                next = found.upto.max(next + 1);
-            }
-            if newest < oldest_ms {
-                break;
+            match self.read_marks(&context, &local, start..end).await {
+                Ok(()) => self.searched_from = start,
+                Err(_unreadable) => self.searched_bytes = SEARCH_BYTES_MAX,
             }
         }
-        self
+        Self { until: Some(Instant::now() + LEADER_TIMEOUT), ..self }
     }
 
-    /// Whether the marks can be discarded, because gateways have stopped resending publishes from before the takeover.
-    pub(crate) fn is_over(&self) -> bool {
-        self.until.is_some_and(|until| Instant::now() >= until)
+    async fn read_marks(
+        &mut self,
+        context: &DeliveryContext,
+        local: &LocalPartition,
+        mut offsets: Range<i64>,
+    ) -> Result<(), Error> {
+        while !offsets.is_empty() {
+            // Read uncommitted records too: a message may follow an open transaction, and a transaction marker must not
+            // be mistaken for a deleted record.
+            let wanted: Vec<i64> = offsets.clone().collect();
+            let found = context.records().stored_batches(Visibility::All, local, &wanted, READ_BYTES).await?;
+            if let Some(deleted) = found.missing.last() {
+                self.complete_from = self.complete_from.max(deleted + 1);
+            }
+            // Long gaps count too, or a search through deleted records would have no limit.
+            self.searched_bytes += found.missing.len() * DELETED_RECORD_BYTES;
+
+            for (_, batch) in found.batches {
+                self.searched_bytes += batch.bytes.len();
+                let Ok(facts) = BatchFacts::read_thinned(&batch.bytes) else { continue };
+                let offset = batch.base_offset;
+                let id = local.raft().partition(|machine| machine.stream().id_of(offset, facts.max_timestamp));
+                self.add(&facts, Position { offset, id: id.unwrap_or_default() });
+            }
+            offsets.start = found.upto.max(offsets.start + 1);
+        }
+        Ok(())
     }
+
+    /// Returns a search that begins again, if no gateway has needed this one for some time.
+    pub(crate) fn expired(&self) -> Option<Self> {
+        let has_expired = self.until.is_some_and(|until| Instant::now() >= until);
+        has_expired.then(|| Self::unsearched(self.inherited.clone()))
+    }
+}
+
+/// Returns an offset before which the log has never had a record as new as `batch`. The result depends on no clock, but
+/// requires that the log keeps the timestamps of its records. It narrows the search if a gateway has no replica, and
+/// therefore does not know how far the log had grown.
+pub(super) fn floor_by_timestamp(machine: &PartitionMachine, batch: &[u8]) -> Option<i64> {
+    let timestamp = BatchFacts::read(batch).ok()?.max_timestamp;
+    if timestamp > machine.max_timestamp().0 {
+        return Some(machine.next_offset());
+    }
+    let point = machine.locate(machine.offset_for_timestamp(timestamp)?)?;
+    (point.max_timestamp < timestamp).then_some(point.base_offset)
 }
 
 pub(crate) fn is_marked(batch: &[u8]) -> bool {
@@ -190,21 +191,18 @@ pub(super) fn outlasts_resend(once: Once, batch: &[u8], now_ms: i64) -> bool {
     !once.has_expired(now_ms.saturating_add(age_ms.clamp(0, timeout_ms)))
 }
 
-/// Reads the marks of the records in the log's tail that are, by this node's clock, recent enough to be resent.
+/// Takes the first step of a new leader's search. It saves most resending gateways a retry, and serves gateways of
+/// release 0.4.0, which do not always say that a message is resent.
 pub(crate) async fn read(context: DeliveryContext, local: Arc<LocalPartition>) -> RecentAppends {
-    let timeout_ms = i64::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(i64::MAX);
-    let oldest_ms = context.clock().wall_ms().saturating_sub(timeout_ms + CLOCKS_DIFFER_MS);
+    let oldest_ms = context.clock().wall_ms().saturating_sub(TAIL_AGE_MS);
     let tail = local.raft().partition(|machine| {
         let end = machine.high_watermark();
-        (machine.log_start().max(end - RECORDS_MAX)..end, machine.max_timestamp().0 >= oldest_ms)
+        let floor = machine.offset_for_timestamp(oldest_ms).unwrap_or(end).max(end - TAIL_RECORDS);
+        let start = if planted::is(Bug::UnfoundResendAppended) { end - 2 } else { 0 };
+        (machine.log_start().max(start)..end, floor)
     });
-    let (searchable, has_young) = tail.unwrap_or_default();
-    let unread = searchable.start.max(searchable.end - TAIL_RECORDS)..searchable.end;
-    let older = searchable.start..unread.start;
-
-    let until = Some(Instant::now() + LEADER_TIMEOUT + Duration::from_secs(5));
-    let recent = RecentAppends { marks: BTreeMap::new(), until, known_from: older.start, unread, older };
-    if has_young { recent.read_back(context, local, oldest_ms, usize::MAX).await } else { recent }
+    let (inherited, floor) = tail.unwrap_or_default();
+    RecentAppends::unsearched(inherited).search(context, local, floor).await
 }
 
 /// Waits for the read of the log's tail. Stays pending if no read is in flight.
@@ -222,11 +220,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_marked_message_is_remembered_until_the_time_for_republishing_ends() {
+    async fn a_marked_message_is_found_until_the_search_expires_and_must_be_repeated() {
         let marked = |timestamp, number| {
             sample_batch(&BatchFacts { producer_epoch: 3, base_sequence: number, ..sample_facts(1, timestamp) }, 9)
         };
-        let mut recent = RecentAppends { until: Some(Instant::now() + LEADER_TIMEOUT), ..RecentAppends::default() };
+        let until = Some(Instant::now() + LEADER_TIMEOUT);
+        let mut recent = RecentAppends { until, searched_from: 0, ..RecentAppends::unsearched(0..9) };
         let unmarked = sample_batch(&sample_facts(1, 5), 9);
         let position = Position { offset: 3, id: model::stream::Id { ms: 5, seq: 4 } };
         for batch in [marked(5, 7), unmarked.clone()] {
@@ -237,9 +236,11 @@ mod tests {
             [Some(position), None, None]
         );
         assert_eq!(recent.find(&unmarked), None, "two that are alike are two");
-        assert!(!recent.is_over());
+        assert!(recent.covers(0) && recent.expired().is_none());
+
         tokio::time::advance(LEADER_TIMEOUT).await;
-        assert!(recent.is_over());
+        let again = recent.expired().unwrap();
+        assert!(again.marks.is_empty() && !again.covers(8) && again.can_extend_to(8));
     }
 
     #[test]
@@ -253,20 +254,11 @@ mod tests {
     }
 
     #[test]
-    fn records_before_the_tail_are_read_only_for_a_floor_below_the_tail() {
-        let recent = RecentAppends { older: 10..20, known_from: 10, ..RecentAppends::default() };
-        assert_eq!([0, 19, 20].map(|floor| recent.can_extend_to(floor)), [true, true, false]);
+    fn a_search_at_its_limit_covers_only_what_it_has_read() {
+        let recent = RecentAppends { searched_from: 15, ..RecentAppends::unsearched(10..20) };
+        assert_eq!([0, 14, 15].map(|floor| recent.can_extend_to(floor)), [true, true, false]);
 
-        let stopped = recent.stop_at(15);
+        let stopped = RecentAppends { searched_bytes: SEARCH_BYTES_MAX, ..recent };
         assert!(!stopped.can_extend_to(0) && !stopped.covers(14) && stopped.covers(15));
-    }
-
-    #[test]
-    fn the_tail_is_partial_until_its_oldest_records_are_read() {
-        let mut recent = RecentAppends { unread: 7..10 + READ_MAX, ..RecentAppends::default() };
-        assert_eq!((recent.next_read(), recent.is_partial()), (Some(10..10 + READ_MAX), true));
-        assert_eq!((recent.next_read(), recent.is_partial()), (Some(7..10), false));
-        assert_eq!(recent.next_read(), None);
-        assert!(!RecentAppends::default().is_partial(), "a leader that has forgotten the marks takes every message");
     }
 }

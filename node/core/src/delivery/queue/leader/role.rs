@@ -67,6 +67,9 @@ impl Leader {
         let rules = self.log.rules();
         let old_below = self.log.local.raft().partition(|machine| machine.last_stable_offset()).unwrap_or(0);
         self.deliveries = Deliveries::new(old_below, &rules);
+        if let Some(delivered) = self.log.cursor(|cursor| cursor.delivered().cloned()).flatten() {
+            self.deliveries.inherit(&delivered);
+        }
         self.deliveries.dispatch().end_at(0);
         if self.log.queue.spec.ordered_by().is_some() {
             self.deliveries.dispatch().order_by_key();
@@ -93,12 +96,12 @@ impl Leader {
         };
     }
 
-    /// Starts to read older records, which the takeover skipped, to recognize resent records there.
-    pub(super) fn read_tail(&mut self) {
+    /// Starts the next step of the search for resent records, toward the offset `floor`.
+    pub(super) fn search_back(&mut self, floor: i64) {
         let known = self.log.queue_loop.recent();
-        if (known.is_partial() || known.can_extend_to(0)) && self.background.recent.is_none() {
-            let rest = Arc::unwrap_or_clone(known).read_more(self.log.context.clone(), self.log.local.clone());
-            self.background.recent = Some(Box::pin(rest));
+        if known.can_extend_to(floor) && self.background.recent.is_none() {
+            let step = Arc::unwrap_or_clone(known).search(self.log.context.clone(), self.log.local.clone(), floor);
+            self.background.recent = Some(Box::pin(step));
         }
     }
 

@@ -111,7 +111,10 @@ impl ReaderLeader {
         let delivered = self.with_reader(which, |live| live.sent)?.ok_or(CallError::Retry)?;
         let firsts = [delivered.next].into_iter().chain(lasts.iter().map(|last| last + 1));
         let between = firsts.zip(lasts.iter().copied()).filter(|(from, to)| from < to);
-        let skipped = Ranges::of(between.take(CURSOR_SETTLE_MAX));
+        if between.clone().count() > CURSOR_SETTLE_MAX {
+            return Err(StreamRefusal::CursorFull.into());
+        }
+        let skipped = Ranges::of(between);
 
         match self
             .log

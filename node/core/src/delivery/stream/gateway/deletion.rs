@@ -1,8 +1,7 @@
 //! Sends trims and deletions with a `DeletePolicy`, which says how to treat records that named cursors have not
 //! acknowledged. Everything but a plain trim needs storage level 5.
 //!
-//! Invariant: a deleting request names its records, so a retry cannot delete any others. The result of a retry omits
-//! what the first attempt has done.
+//! Invariant: a deleting request names its records, so a retry cannot delete any others.
 use model::controller::topology::LogOperation;
 use model::level::Level;
 use model::stream::{DeletePolicy, DeleteResult, Id, TrimPlan};

@@ -7,7 +7,6 @@ use model::stream::{Expiring, Id, Position, Renewal};
 use super::{LOOKUPS_MAX, StreamError, StreamGateway, unexpected};
 use crate::delivery::address::digest;
 use crate::delivery::{Lifetime, StreamHandle};
-use crate::rpc::queues::Request;
 use crate::rpc::streams::{Call, KeyedRecord, Outcome};
 
 /// The current record of a key, as read by a leader that a quorum had just confirmed.
@@ -47,32 +46,18 @@ impl StreamGateway {
         Ok(found)
     }
 
-    /// Removes the record `found`. Returns `Some(true)` on success, `None` if another change came first, and
-    /// `Some(false)` if a retry found nothing to do (see `change_found`).
-    pub(crate) async fn erase_found(&self, found: &FoundKey) -> Result<Option<bool>, StreamError> {
+    /// Removes the record `found`. Returns false if another change came first.
+    pub(crate) async fn erase_found(&self, found: &FoundKey) -> Result<bool, StreamError> {
         // No client sees the ids in this log, so a placeholder id is enough.
-        self.change_found(found, Call::Erase(vec![Position { offset: found.offset, id: Id::ZERO }])).await
+        let erase = Call::Erase(vec![Position { offset: found.offset, id: Id::ZERO }]);
+        Ok(self.change(&found.log, erase).await? > 0)
     }
 
-    /// Sets the TTL of the record `found`, or removes the TTL if `ttl_ms` is `None`. Returns `Some(true)` on success,
-    /// `None` if another change came first, and `Some(false)` if a retry found nothing to do.
-    pub(crate) async fn renew_found(&self, found: &FoundKey, ttl_ms: Option<i64>) -> Result<Option<bool>, StreamError> {
+    /// Sets the TTL of the record `found`, or removes the TTL if `ttl_ms` is `None`. Returns false if another change
+    /// came first.
+    pub(crate) async fn renew_found(&self, found: &FoundKey, ttl_ms: Option<i64>) -> Result<bool, StreamError> {
         let of = Expiring::Record(found.offset);
         let renewal = Renewal { of, seen: found.lifetime.generation, token: rand::random(), ttl_ms };
-        self.change_found(found, Call::Renew(renewal)).await
-    }
-
-    /// Sends a change of the record `found`, and returns `Some(true)` if the change was made.
-    ///
-    /// `None` means that another change came first, so the caller should read the key again. `Some(false)` means that a
-    /// retry found nothing to do. The first attempt may have succeeded, so the caller must not repeat the change on a
-    /// newer record of the key.
-    async fn change_found(&self, found: &FoundKey, call: Call) -> Result<Option<bool>, StreamError> {
-        let mut attempts = 0;
-        match self.request_counting(&found.log, Request::Stream(call), Vec::new(), &mut attempts).await?.0 {
-            Outcome::Changed(0) if attempts == 1 => Ok(None),
-            Outcome::Changed(count) => Ok(Some(count > 0)),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.change(&found.log, Call::Renew(renewal)).await? > 0)
     }
 }

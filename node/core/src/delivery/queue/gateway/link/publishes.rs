@@ -12,7 +12,7 @@ use super::{LOG_TARGET, Link};
 use crate::delivery::queue::gateway::state::{Doubt, QueuedPublish, State, bytes_of};
 use crate::delivery::queue::gateway::{LEADER_TIMEOUT, publish_timeout};
 use crate::delivery::queue::publish_trailer::PublishTrailer;
-use crate::delivery::queue::responses::MAYBE_APPENDED;
+use crate::delivery::queue::responses::{FIRST_COPY_UNKNOWN, MAYBE_APPENDED};
 use crate::delivery::types::PublishError;
 use crate::peer::link::Failure;
 use crate::rpc::queues::{Request, Response, Unpublished};
@@ -85,10 +85,12 @@ impl Link {
             None => Request::Publish(options.map(|(options, _)| options).collect()),
         };
         let mut parts: Vec<Bytes> = messages.iter().map(|one| one.message.batch.clone()).collect();
-        // Older releases expect a floor only for a message with an id.
-        let floors = messages.iter().map(|one| one.floor.filter(|_| is_pipelined || one.id.is_some()));
-        let floors = if floors.clone().any(|floor| floor.is_some()) { floors.collect() } else { Vec::new() };
-        let trailer = PublishTrailer { floors, term: (!planted::is(Bug::PublishOmitsTerm)).then_some(term) };
+        let described = if messages.iter().any(|one| one.floor.is_some()) { &messages[..] } else { &[] };
+        let trailer = PublishTrailer {
+            floors: described.iter().map(|one| one.floor).collect(),
+            term: (!planted::is(Bug::PublishOmitsTerm)).then_some(term),
+            allows_duplicates: described.iter().map(|one| one.message.allows_duplicate).collect(),
+        };
         parts.extend(trailer.into_parts());
 
         let answer = self.send(leader, request, parts);
@@ -164,7 +166,7 @@ fn published(
                 continue;
             }
             // A publisher without confirms cannot be told of the failure, so the link keeps trying.
-            Err(Unpublished::Failed(_)) if one.message.unconfirmed => {
+            Err(Unpublished::Failed(why)) if one.message.unconfirmed && why != FIRST_COPY_UNKNOWN => {
                 again.push(one);
                 continue;
             }
@@ -192,7 +194,12 @@ mod tests {
 
     fn waiting(unconfirmed: bool) -> (QueuedPublish, Outcome) {
         let (responder, outcome) = oneshot::channel();
-        let message = Message { batch: Bytes::from_static(b"x"), options: PublishOptions::default(), unconfirmed };
+        let message = Message {
+            batch: Bytes::from_static(b"x"),
+            options: PublishOptions::default(),
+            unconfirmed,
+            allows_duplicate: unconfirmed,
+        };
         (QueuedPublish { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, outcome)
     }
 

@@ -114,7 +114,8 @@ mod tests {
         let now = Instant::now();
         let queued = |_| {
             let batch = Bytes::from(vec![0; bytes]);
-            let message = Message { batch, options: PublishOptions::default(), unconfirmed: false };
+            let message =
+                Message { batch, options: PublishOptions::default(), unconfirmed: false, allows_duplicate: false };
             QueuedPublish { message, id: None, since: now, responder: oneshot::channel().0, doubt: None, floor: None }
         };
         let messages = (0..count).map(queued).collect();

@@ -53,6 +53,23 @@ fn a_refusal_reports_a_loss_to_a_joined_consumer_and_exclusivity_to_a_joining_on
 }
 
 #[test]
+fn a_requeue_is_not_resent_once_its_message_is_delivered_again() {
+    let requeue = Verdict::Release { counted: false, delay_ms: None };
+    for (verdict, is_delivered_again, resent) in [(requeue, false, 1), (requeue, true, 0), (Verdict::Accept, true, 1)] {
+        let (mut state, number) = holding();
+        let awaited = state.settle_awaited(number, 7, verdict).unwrap();
+        let unanswered = state.take_settlements();
+        if is_delivered_again {
+            state.hold(&Item { consumer: number, offset: 7, failures: 0, redelivered: true, part: 0 }, &Bytes::new());
+        }
+
+        state.settle_again(unanswered);
+        assert_eq!((state.take_settlements().len(), state.progress.has_committed(awaited)), (resent, resent == 0));
+        assert_eq!(state.all_consumers()[0].holds.len(), usize::from(is_delivered_again));
+    }
+}
+
+#[test]
 fn a_void_delivery_is_neither_reported_nor_settled() {
     let (mut state, number) = holding();
     let item = Item { consumer: number, offset: 8, failures: 0, redelivered: false, part: 0 };
@@ -88,7 +105,12 @@ fn only_a_publish_whose_publisher_hears_of_it_or_has_gone_expires() {
     let mut state = State::default();
     let mut publish = |unconfirmed| {
         let (responder, outcome) = oneshot::channel();
-        let message = Message { batch: Bytes::from_static(b"x"), options: Default::default(), unconfirmed };
+        let message = Message {
+            batch: Bytes::from_static(b"x"),
+            options: Default::default(),
+            unconfirmed,
+            allows_duplicate: unconfirmed,
+        };
         state
             .publish(QueuedPublish { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, 0)
             .unwrap();

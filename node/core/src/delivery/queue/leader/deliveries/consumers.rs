@@ -213,7 +213,7 @@ impl Deliveries {
                 // The holder is checked because another consumer may have acknowledged the message meanwhile.
                 freed.push((outgoing.offset, outgoing.offset + 1));
                 if is_alone && !outgoing.redelivered {
-                    self.seen.remove(outgoing.offset, outgoing.offset + 1);
+                    self.history.own.remove(outgoing.offset, outgoing.offset + 1);
                 }
             }
         }

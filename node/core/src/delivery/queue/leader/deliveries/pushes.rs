@@ -28,6 +28,11 @@ impl Deliveries {
         pushes
     }
 
+    /// Whether a message is assigned to a consumer, but has not reached the consumer's gateway.
+    pub fn has_unsent(&self) -> bool {
+        self.gateways.values().any(|gateway| gateway.pushing || !gateway.outbox.is_empty())
+    }
+
     /// Completes the push in flight to the gateway `to`. The deliveries in `left` were not sent, and return to the
     /// front of the gateway's outbox.
     pub fn pushed(&mut self, to: NodeId, attachment: Attachment, left: Vec<Outgoing>) {
