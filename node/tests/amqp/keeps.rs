@@ -122,6 +122,23 @@ async fn a_dead_letter_is_routed_by_its_blind_copies_which_nobody_sees() {
 }
 
 #[tokio::test]
+async fn a_dead_letter_is_routed_by_the_headers_of_its_death() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.declare("jobs", rules(&[("x-dead-letter-exchange", Value::text("amq.headers"))])).await;
+    client.declare("rejected", Table::default()).await;
+    let arguments = rules(&[("x-match", Value::text("all-with-x")), ("x-last-death-reason", Value::text("rejected"))]);
+    let bind =
+        queue::Bind { queue: short("rejected"), exchange: short("amq.headers"), arguments, ..Default::default() };
+    client.ask(1, bind).await;
+
+    client.publish_to("jobs", b"job").await;
+    let delivery_tag = get(&mut client, "jobs").await;
+    client.send(1, basic::Reject { delivery_tag, requeue: false }).await;
+    has(&node, "rejected", 1).await;
+}
+
+#[tokio::test]
 async fn large_messages_that_are_rejected_out_of_order_reach_the_dead_letter_queue() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;

@@ -36,7 +36,9 @@ impl Topology for Queues {
             None => own.iter().map(AsRef::as_ref).collect(),
         };
 
-        let headers = MessageHeaders(content.properties.read());
+        // As in RabbitMQ, a headers exchange sees the headers that record this death.
+        let letter = content.dead(death, exchange, rules.dead_letter_routing_key.as_deref());
+        let headers = MessageHeaders(letter.properties.read());
         let route = self.route(&queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
         let mut targets = route.unwrap_or_default().queues;
         targets.sort_by_key(|target| target.partition_group);
