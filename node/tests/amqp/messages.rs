@@ -178,6 +178,20 @@ async fn tags_are_settled_once_and_many_at_a_time() {
 }
 
 #[tokio::test]
+async fn a_settled_tag_is_unknown_even_with_multiple() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.declare("tags", Default::default()).await;
+    for body in [b"1", b"2"] {
+        client.publish_to("tags", body).await;
+        get(&mut client, "tags").await;
+    }
+    client.send(1, ack(2, false)).await;
+    client.send(1, ack(2, true)).await;
+    assert_eq!(client.channel_closed(406).await, "PRECONDITION_FAILED - unknown delivery tag 2");
+}
+
+#[tokio::test]
 async fn a_limit_of_the_channel_counts_all_its_consumers() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;

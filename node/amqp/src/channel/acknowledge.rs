@@ -117,7 +117,7 @@ impl Unacked {
         if tag == 0 {
             return Ok(std::mem::take(&mut self.held).into_iter().collect());
         }
-        if tag > self.last_tag || self.held.first_key_value().is_none_or(|(first, _)| *first > tag) {
+        if !self.held.contains_key(&tag) {
             return Err(unknown());
         }
         let later = self.held.split_off(&(tag + 1));
