@@ -174,6 +174,16 @@ async fn exchanges_are_declared_bound_and_deleted() {
 }
 
 #[tokio::test]
+async fn the_default_exchange_cannot_be_declared_passively_or_unbound() {
+    let node = start().await;
+    let mut client = Frames::channel(&node).await;
+    client.send(1, exchange::Declare { passive: true, ..Default::default() }).await;
+    client.channel_closed(403).await;
+    client.send(1, exchange::Unbind { source: short("amq.direct"), ..Default::default() }).await;
+    client.channel_closed(403).await;
+}
+
+#[tokio::test]
 async fn arguments_are_compared_whatever_the_width_of_a_number() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;

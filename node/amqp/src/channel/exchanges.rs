@@ -53,8 +53,8 @@ impl Channel {
         let vhost = &self.session.vhost;
         if declare.passive {
             self.session.authorize(Describe, Resource::exchange(vhost, name))?;
-            // The default exchange is always there.
-            if !name.is_empty() && rooms.queues.exchange(vhost, name).is_none() {
+            reject_default_exchange(name)?;
+            if rooms.queues.exchange(vhost, name).is_none() {
                 return Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'"));
             }
         } else {
@@ -88,9 +88,11 @@ impl Channel {
         key: &ShortStr,
         given: &Table,
     ) -> Result<Binding> {
+        let destination = self.exchange_name(destination)?;
+        reject_default_exchange(&destination)?;
         Ok(Binding {
             source: self.exchange_name(source)?,
-            destination: Destination::Exchange(self.exchange_name(destination)?),
+            destination: Destination::Exchange(destination),
             key: key_text(key).into_owned(),
             arguments: arguments(given)?,
         })
@@ -102,4 +104,12 @@ impl Channel {
         let exists = self.session.rooms().queues.exchange(&self.session.vhost, name).is_some();
         Ok(if exists { name.to_owned() } else { without_breaks(name).into_owned() })
     }
+}
+
+/// As in RabbitMQ, no method of class exchange may name the default exchange.
+fn reject_default_exchange(name: &str) -> Result<()> {
+    if name.is_empty() {
+        return Err(failure!(AccessRefused, "operation not permitted on the default exchange"));
+    }
+    Ok(())
 }
