@@ -17,6 +17,8 @@ use super::failure::{Failure, Result, failure};
 /// A body has this long to arrive, plus its length at `BODY_BYTES_PER_SECOND`.
 const BODY_TIME: Duration = Duration::from_secs(60);
 const BODY_BYTES_PER_SECOND: u64 = 64 << 10;
+/// Class and method of basic.publish.
+const PUBLISH: (u16, u16) = (basic::CLASS, 40);
 
 /// A connection's part of the budget.
 pub struct Memory {
@@ -103,7 +105,7 @@ impl Assembly {
     /// Adds a frame, and returns the command if the frame completes it. Waits for room in the budget.
     ///
     /// # Errors
-    /// 501, 502, 503 and 505, which close the connection.
+    /// 501, 503 and 505, which close the connection.
     pub async fn take(&mut self, frame: Frame, received: Instant, memory: &mut Memory) -> Result<Option<Command>> {
         let next = match (std::mem::take(self), frame.kind) {
             (Self::Idle, Kind::Method) => {
@@ -120,7 +122,9 @@ impl Assembly {
                 return Err(failure!(UnexpectedFrame, "expected a method frame, got a {kind:?} frame"));
             }
             (_, kind) => {
-                return Err(failure!(UnexpectedFrame, "expected the next content frame, got a {kind:?} frame"));
+                return Err(
+                    failure!(UnexpectedFrame, "expected the next content frame, got a {kind:?} frame").of(PUBLISH)
+                );
             }
         };
         let (command, rest) = next.finish(received);

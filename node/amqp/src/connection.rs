@@ -297,7 +297,8 @@ impl Connection<'_> {
             }
             Method::Channel(channel::Method::Close(_) | channel::Method::CloseOk(_)) => true,
             Method::Connection(_) => {
-                return Err(failure!(CommandInvalid, "{} is allowed only on channel 0", command.method.name()).into());
+                let failure = failure!(CommandInvalid, "{} is allowed only on channel 0", command.method.name());
+                return Err(failure.of(command.method.id()).into());
             }
             _ => false,
         };
@@ -351,7 +352,7 @@ impl Connection<'_> {
                 self.session.output.put_method(0, connection::UpdateSecretOk {});
                 Ok(())
             }
-            other => Err(failure!(CommandInvalid, "unexpected method {} on channel 0", other.name()).of(id).into()),
+            other => Err(failure!(ChannelError, "unexpected method {} on channel 0", other.name()).of(id).into()),
         }
     }
 }

@@ -24,15 +24,16 @@ async fn a_malformed_or_unexpected_frame_closes_the_connection() {
     let too_large = frame::head(Kind::Body, 1, 131_073);
     let mut wrong_end = framed(Kind::Method, 1, b"\0\x14\0\x0b\0");
     *wrong_end.last_mut().expect("not empty") = 0;
-    let cases: [(&str, u16, &[u8]); 9] = [
+    let cases: [(&str, u16, &[u8]); 10] = [
         ("a kind that is none", 501, b"\x09\0\x01\0\0\0\0\xce"),
         ("a frame that is too large", 501, &too_large),
         ("a frame without its end", 501, &wrong_end),
-        ("a method that ends early", 502, &framed(Kind::Method, 1, b"\0\x3c\0\x14\0\0\x05q")),
+        ("a method that ends early", 501, &framed(Kind::Method, 1, b"\0\x3c\0\x14\0\0\x05q")),
         ("a method that is none", 503, &framed(Kind::Method, 1, b"\0\x3c\0\xff")),
         ("a method of the server", 503, &framed(Kind::Method, 1, b"\0\x3c\0\x0b")),
         ("a header without a method", 505, &header),
         ("a body without a method", 505, &framed(Kind::Body, 1, b"x")),
+        ("a method of a channel on channel 0", 504, &framed(Kind::Method, 0, b"\0\x5a\0\x0a")),
         ("a channel opened twice", 504, &framed(Kind::Method, 1, b"\0\x14\0\x0a\0")),
     ];
     for (what, code, bytes) in cases {

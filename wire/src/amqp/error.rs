@@ -55,10 +55,11 @@ impl Error {
     #[must_use]
     pub const fn reply_code(&self) -> ReplyCode {
         match self {
-            Self::ProtocolHeader { .. } | Self::FrameTooLarge { .. } | Self::Frame { .. } => ReplyCode::FrameError,
+            Self::ProtocolHeader { .. } | Self::FrameTooLarge { .. } | Self::Frame { .. } | Self::Malformed { .. } => {
+                ReplyCode::FrameError
+            }
             Self::Unexpected(_) => ReplyCode::UnexpectedFrame,
             Self::UnknownMethod { .. } => ReplyCode::CommandInvalid,
-            Self::Malformed { .. } => ReplyCode::SyntaxError,
             Self::Encode(_) => ReplyCode::InternalError,
         }
     }

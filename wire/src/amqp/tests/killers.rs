@@ -99,9 +99,9 @@ fn errors_can_be_told_apart() {
     let code = |payload: &[u8]| decode(&framed(Kind::Method, payload)).map_err(|error| error.reply_code());
     assert_eq!(code(b"\0\x63\0\x0a"), Err(ReplyCode::CommandInvalid), "no such class");
     assert_eq!(code(b"\0\x3c\0\x63"), Err(ReplyCode::CommandInvalid), "no such method");
-    assert_eq!(code(b"\0\x3c\0\x50\0\0"), Err(ReplyCode::SyntaxError), "arguments too short");
-    assert_eq!(code(b"\0\x14\0\x29\0"), Err(ReplyCode::SyntaxError), "arguments too long");
-    assert_eq!(code(b"\0\x0a"), Err(ReplyCode::SyntaxError), "half an id");
+    assert_eq!(code(b"\0\x3c\0\x50\0\0"), Err(ReplyCode::FrameError), "arguments too short");
+    assert_eq!(code(b"\0\x14\0\x29\0"), Err(ReplyCode::FrameError), "arguments too long");
+    assert_eq!(code(b"\0\x0a"), Err(ReplyCode::FrameError), "half an id");
     assert_eq!(Method::id_of(b"\0\x3c\0\x50\0\0"), Some((60, 80)));
     let unknown_tag = decode(&start_ok(b"\x01n?\0"));
     assert_eq!(problem(unknown_tag), "unknown tag");
