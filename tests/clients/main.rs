@@ -4,6 +4,7 @@
 mod applications;
 mod closed;
 mod closing;
+mod differential;
 mod endurance;
 mod late_end;
 mod lifecycle;
@@ -169,6 +170,13 @@ fn franz_go_goes_on_after_a_kill() {
 #[ignore = "test-all: needs go"]
 fn sarama_goes_on_after_a_kill() {
     survives_a_kill("sarama");
+}
+
+/// Runs a script of the repository that starts its own servers.
+fn script_passes(path: &str) {
+    let _turn = turn();
+    let status = Command::new(repository().join(path)).env("FLOTILLA_BIN", binary()).status();
+    assert!(status.expect("the script starts").success(), "{path} failed");
 }
 
 /// Kills a node under the client's producers, brings it back, and lets the program check every acknowledged record.
