@@ -64,6 +64,7 @@ pub use crate::rpc::tools::{
 pub use admission::{BatchValidator, InvalidBatch};
 pub use browse::{BrowseDirection, Browsed};
 pub use duplicates::{append_checking_duplicate, knows_producer};
+pub use locate::await_successor;
 pub use produce::{AdmittedRecord, NewRecord, ProduceError, ProduceRequest};
 pub use racks::RackReader;
 pub(crate) use raw_scan::raw_scan_here;

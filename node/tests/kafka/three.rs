@@ -1,13 +1,15 @@
 //! Three nodes: a request to the wrong node gets a response that leads the client to the right one, in every version.
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use node::cluster::ClusterAdmin;
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest, ProduceResponse,
+    encode_request,
 };
 use wire::kafka::{ErrorCode, Str, Uuid};
 
@@ -136,6 +138,47 @@ async fn a_stopping_node_names_the_new_leaders_to_a_polling_client_and_then_fail
     client.send(12, &all).await;
     assert!(client.is_closed().await);
     stopped.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_during_a_transfer_is_rejected_once_the_successor_is_known() {
+    let nodes = start_three().await;
+    nodes[0].topic("t", 1).await;
+    let (_, leader, other) = leader_and_other(&nodes).await;
+    // An election syncs the votes, so slow disks leave the partition without a leader for a while.
+    for node in &nodes {
+        node.disk.set_fsync(Duration::from_millis(30), Duration::from_millis(30));
+    }
+
+    let rooms = nodes[leader].rooms();
+    let group = rooms.image().topic("t").unwrap().partitions[0].group;
+    let mut client = nodes[leader].client().await;
+    let rejected = async {
+        loop {
+            let response = client.call(10, &produce("t", 0, batch(&["a"]))).await;
+            if produced(&response).error_code != 0 {
+                return produced(&response).current_leader.leader_id;
+            }
+        }
+    };
+    let successor = nodes[other].rooms().node_id();
+    let admin = ClusterAdmin::node(rooms.cluster.clone());
+    let (named, transferred) = tokio::join!(rejected, admin.transfer_group(group, successor));
+    assert_eq!((named, transferred), (successor.0 as i32, Ok(())));
+}
+
+#[tokio::test]
+async fn kafka_go_waits_for_a_rejection_that_it_would_retry_in_vain() {
+    let nodes = start_three().await;
+    nodes[0].topic("t", 1).await;
+    let (_, _, other) = leader_and_other(&nodes).await;
+    let mut client = nodes[other].client().await;
+
+    let sent = Instant::now();
+    client.raw(&encode_request(8, 1, Some(""), &produce("t", 0, batch(&["a"]))).unwrap()).await.unwrap();
+    let (_, response): (_, ProduceResponse) = client.receive(8).await;
+    assert_eq!(produced(&response).error_code, ErrorCode::NotLeaderOrFollower.code());
+    assert!(sent.elapsed() >= Duration::from_secs(3));
 }
 
 /// The leaders of all partitions of a topic, as Metadata names them now.

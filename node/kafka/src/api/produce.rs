@@ -1,6 +1,8 @@
 //! Produce (0): has the log check each batch and queue it, in request order; the response waits for all commits.
 //! acks=1 is answered like acks=all. acks=0 has no response, so an error closes the connection. A batch is appended
 //! whole or not at all, and is copied only to correct it or to free a mostly refused frame.
+mod delays;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use node_core::base::{Error as BaseError, Leader};
 use node_core::groups::{TransactionError, TransactionalProduce};
 use node_core::log::{self, AppendRequest, AppendResult, BatchValidator, ProduceError};
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::Instant;
 use wire::kafka::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData, PartitionProduceResponse,
     TopicProduceData, TopicProduceResponse,
@@ -21,6 +24,7 @@ use wire::kafka::messages::produce::{
 use wire::kafka::messages::{self, ProduceRequest, ProduceResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
+use self::delays::delay_redirects;
 use super::{endpoints, node, topic, transactions};
 use crate::Call;
 use crate::answer::{Answer, Error};
@@ -40,6 +44,7 @@ const ACKS_ALL: i16 = -1;
 
 /// Queues the batches and returns the pending response. Fails if the body is not a Produce request.
 pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
+    let begun = Instant::now();
     let frame_bytes = body.len();
     let request: ProduceRequest = messages::decode_request(call.version, body)?;
     if !call.client.refusals.lock().make_room() {
@@ -90,9 +95,12 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         if is_awaited {
             answered = note_gaps(&call, answered, &headers);
         }
+        let has_failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
         if acks == 0 {
-            let failed = answered.iter().any(|topic| topic.partitions.iter().any(|(_, outcome)| outcome.is_err()));
-            return if failed { Err(Error::Refused("a Produce request with acks=0 failed")) } else { Ok(None) };
+            return if has_failed { Err(Error::Refused("a Produce request with acks=0 failed")) } else { Ok(None) };
+        }
+        if has_failed {
+            Box::pin(delay_redirects(&call, &mut answered, begun, timeout)).await;
         }
         let mut answered = in_line(&call, answered, if may_reuse_sequences { &headers } else { &[] });
         let response = respond(&call, &mut answered);

@@ -1,0 +1,52 @@
+//! Delays a response with `NOT_LEADER_OR_FOLLOWER` while a retry could not succeed, because some clients retry only a
+//! few times.
+//!
+//! - Sarama retries three times within 300 ms, and a transfer of leadership can take longer. Every client therefore
+//!   gets its response when the successor is known.
+//! - kafka-go makes ten attempts, and ignores the error until its next poll of the metadata, up to 6 s later. It also
+//!   loses one attempt for each idle connection to a new leader that has just restarted. It has one partition and one
+//!   request on a connection at a time, so its delay holds up no other write.
+use std::time::Duration;
+
+use model::{PartitionIndex, TopicId};
+use node_core::base::PartitionRef;
+use node_core::log::await_successor;
+use tokio::time::{Instant, sleep_until};
+use wire::kafka::ErrorCode;
+
+use super::{Outcome, Topic};
+use crate::Call;
+
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
+/// With this delay, at most two attempts of kafka-go fall between two of its polls.
+const KAFKA_GO_DELAY: Duration = Duration::from_secs(3);
+const KAFKA_GO_VERSION_MAX: i16 = 8;
+
+/// Waits as described above, and updates the leaders that the failures name. `timeout` is that of the request.
+pub(super) async fn delay_redirects(call: &Call, topics: &mut [Topic<Outcome>], begun: Instant, timeout: Duration) {
+    let delay_end = |delay: Duration| begun + delay.min(timeout / 2);
+    let has_one_partition = matches!(&*topics, [only] if only.partitions.len() == 1);
+    for Topic { name, id, partitions } in topics {
+        for (index, outcome) in partitions {
+            let Err(failure) = outcome else { continue };
+            if failure.refusal.code != ErrorCode::NotLeaderOrFollower {
+                continue;
+            }
+            if has_one_partition && may_be_kafka_go(call) {
+                sleep_until(delay_end(KAFKA_GO_DELAY)).await;
+            }
+
+            let named = call.rooms().image().topic(name.as_str()).map(|topic| topic.id);
+            let topic = named.unwrap_or(TopicId(id.to_bytes()));
+            let partition = PartitionRef { topic, index: PartitionIndex(*index) };
+            let successor = await_successor(&call.rooms().log, partition, delay_end(SUCCESSOR_TIMEOUT)).await;
+            failure.leader = successor.or(failure.leader);
+        }
+    }
+}
+
+/// kafka-go sends no client id by default. Its deprecated constructors send one that names the library.
+fn may_be_kafka_go(call: &Call) -> bool {
+    let client_id = call.client_id.as_str();
+    call.version <= KAFKA_GO_VERSION_MAX && (client_id.is_empty() || client_id.contains("kafka-go"))
+}
