@@ -28,7 +28,7 @@ use tokio::time::Instant;
 pub use budget::AppendBudget;
 pub use chain::{AppendChain, ChainGuard};
 pub use inbox::{AppendJob, Committed, Inbox, Refused};
-pub use leads::{Leads, Led};
+pub use leads::{Leads, Led, ReportedQuorum};
 pub use liveness::{Liveness, PeerState};
 pub use partition::{LocalPartition, Role};
 pub use transfers::{PlannedTransfer, Transfers};
@@ -280,15 +280,14 @@ impl Router {
         behind
     }
 
-    /// Whether a quorum answers the leader of `group`, by the leader's own report. `None` if there is no such report,
-    /// or if the leader has just resumed after a long pause and may not know yet that a node is dead.
-    pub fn leader_has_quorum(&self, group: GroupId) -> Option<bool> {
+    /// Whether a quorum answers the leader of `group`, by the leader's own report. `None` if there is no such report.
+    pub fn reported_quorum(&self, group: GroupId) -> Option<ReportedQuorum> {
         let (leader, behind) = self.leader_and_behind(group)?;
         if behind.contains(&leader) {
-            return Some(false);
+            return Some(ReportedQuorum::Lacking);
         }
         let has_just_resumed = self.peers.read().get(&leader).is_some_and(liveness::Peer::has_just_resumed);
-        if has_just_resumed && self.has_dead() { None } else { Some(true) }
+        Some(if has_just_resumed { ReportedQuorum::Unconfirmed } else { ReportedQuorum::Present })
     }
 
     /// The leader of `group`, and its [`Led::behind`].

@@ -8,6 +8,7 @@ use model::controller::Image;
 use model::{GroupId, NodeId, ReplicaId};
 
 use super::Base;
+use crate::router::ReportedQuorum;
 
 pub(super) fn is_lacking(base: &Base, group: GroupId, is_down: impl Fn(NodeId) -> bool) -> bool {
     let image = base.image();
@@ -29,7 +30,8 @@ pub(super) fn is_lacking(base: &Base, group: GroupId, is_down: impl Fn(NodeId) -
     let Some(placed) = placed else { return false };
     let original: BTreeSet<ReplicaId> = placed.before().collect();
     // During a change, the image does not say whether the new replicas vote yet. Only the leader knows.
-    has_no_majority(&[original], is_absent) || (is_changing && base.router.leader_has_quorum(group) == Some(false))
+    has_no_majority(&[original], is_absent)
+        || (is_changing && base.router.reported_quorum(group) == Some(ReportedQuorum::Lacking))
 }
 
 /// Whether the replica's node runs a newer replica of `group`.

@@ -15,6 +15,15 @@ pub struct Led {
     pub behind: BTreeSet<NodeId>,
 }
 
+/// What a leader reports about its quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReportedQuorum {
+    Present,
+    /// The leader reports a quorum, but has just resumed after a long pause and may not know yet that a node is dead.
+    Unconfirmed,
+    Lacking,
+}
+
 /// The groups that a node leads.
 pub type Leads = Arc<Vec<(GroupId, Led)>>;
 

@@ -257,6 +257,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::router::ReportedQuorum;
 
     const DEAD_AFTER: Duration = Duration::from_millis(500);
     const OTHER: NodeId = NodeId(2);
@@ -278,22 +279,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_quorum_of_a_resumed_leader_is_unknown_until_it_could_have_missed_a_dead_node() {
+    async fn the_quorum_of_a_resumed_leader_is_unconfirmed_until_it_could_have_missed_a_dead_node() {
         const GROUP: GroupId = GroupId(1024);
         let router = Router::new(NodeId(1), DEAD_AFTER);
         let quorum_after_heartbeat = || {
             router.heard(OTHER, PeerState::default(), Some([(GROUP, Led { term: 1, behind: BTreeSet::new() })].into()));
-            router.leader_has_quorum(GROUP)
+            router.reported_quorum(GROUP)
         };
-        assert_eq!(quorum_after_heartbeat(), Some(true));
+        assert_eq!(quorum_after_heartbeat(), Some(ReportedQuorum::Present));
         advance(GONE).await;
-        router.heard(NodeId(3), PeerState::default(), None);
-        assert_eq!(quorum_after_heartbeat(), Some(true), "no node is dead");
-
-        advance(DEAD_AFTER).await;
-        assert_eq!(quorum_after_heartbeat(), None);
+        assert_eq!(quorum_after_heartbeat(), Some(ReportedQuorum::Unconfirmed));
         advance(RESUME_TIME).await;
-        assert_eq!(quorum_after_heartbeat(), Some(true));
+        assert_eq!(quorum_after_heartbeat(), Some(ReportedQuorum::Present));
     }
 
     #[tokio::test(start_paused = true)]

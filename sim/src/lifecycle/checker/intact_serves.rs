@@ -28,7 +28,9 @@ impl IntactServes {
 
         let previous = std::mem::replace(&mut self.image, world.image.clone());
         for node in self.image.nodes.values() {
-            if previous.nodes.get(&node.id).is_some_and(|old| old.store != node.store) {
+            // A recovery can remove a lost node, and an empty directory can join with its id, within one tick.
+            let is_given_up = world.recovery.is_unfinished && world.recovery.lost.contains(&node.id.0);
+            if previous.nodes.get(&node.id).is_some_and(|old| old.store != node.store) && !is_given_up {
                 check_replacement(world, &previous, node.id);
             }
         }

@@ -26,11 +26,16 @@ struct Watcher<'a> {
     /// How long health may take to notice a group without a leader.
     grace: Duration,
     leaderless_since: RefCell<BTreeMap<GroupId, Duration>>,
+    running_since: RefCell<BTreeMap<(GroupId, ReplicaId), Duration>>,
+}
+
+fn running_replicas(world: &World) -> Vec<raft::Group> {
+    world.members().flat_map(|(host, _)| world.replicas(host)).collect()
 }
 
 /// The groups that have no working leader.
 pub fn leaderless(world: &World) -> Vec<GroupId> {
-    let replicas: Vec<raft::Group> = world.members().flat_map(|(host, _)| world.replicas(host)).collect();
+    let replicas = running_replicas(world);
     let running: BTreeSet<(GroupId, ReplicaId)> = replicas.iter().map(|one| (one.id(), one.replica())).collect();
 
     let mut groups = world.groups();
@@ -47,7 +52,8 @@ pub fn leaderless(world: &World) -> Vec<GroupId> {
 pub async fn watch(world: &SharedWorld, acts: &[Act]) {
     let is_pause = |act: &&Act| matches!(act.fault, Fault::Lifecycle(Action::Outage { cause: Outage::Pause, .. }));
     let slack = if acts.iter().filter(is_pause).count() >= PAUSES_MIN { SLACK } else { Duration::ZERO };
-    let watcher = Watcher { world, grace: DETECTION_TIME + slack, leaderless_since: RefCell::default() };
+    let grace = DETECTION_TIME + slack;
+    let watcher = Watcher { world, grace, leaderless_since: RefCell::default(), running_since: RefCell::default() };
     join(watcher.keep_sampling(), watcher.keep_asking()).await;
 }
 
@@ -60,18 +66,24 @@ impl Watcher<'_> {
     }
 
     fn sample(&self) {
+        let now = self.world.now();
         let groups = self.world.with(|world| leaderless(world));
-        let mut since = self.leaderless_since.borrow_mut();
-        since.retain(|group, _| groups.contains(group));
-        for group in groups {
-            since.entry(group).or_insert(self.world.now());
-        }
+        follow(&mut self.leaderless_since.borrow_mut(), &groups, now);
+
+        let replicas = self.world.with(|world| running_replicas(world));
+        let replicas: Vec<_> = replicas.iter().map(|one| (one.id(), one.replica())).collect();
+        follow(&mut self.running_since.borrow_mut(), &replicas, now);
     }
 
-    /// The groups that a request at the time `asked` must report, because they still have no leader.
+    /// The groups that a request at the time `asked` must report, because they still have no leader. A replica
+    /// that opens during the request can end that before a sample shows it.
     fn overdue(&self, asked: Duration) -> Vec<GroupId> {
+        let running_since = self.running_since.borrow();
+        let has_new_replica =
+            |group: GroupId| running_since.iter().any(|((of, _), since)| *of == group && *since > asked);
         let leaderless_since = self.leaderless_since.borrow();
-        leaderless_since.iter().filter(|(_, since)| **since + self.grace <= asked).map(|(group, _)| *group).collect()
+        let overdue = leaderless_since.iter().filter(|(_, since)| **since + self.grace <= asked);
+        overdue.map(|(group, _)| *group).filter(|group| !has_new_replica(*group)).collect()
     }
 
     /// Asks only while a group is overdue, because a health check is expensive.
@@ -108,6 +120,14 @@ impl Watcher<'_> {
     fn is_informed(&self, world: &World, host: u32, asked: Duration) -> bool {
         let has_run = world.host(host).run.as_ref().is_some_and(|run| run.running_since + self.grace <= asked);
         has_run && world.rooms(host).is_some_and(|rooms| rooms.image().version == world.image.version)
+    }
+}
+
+/// Keeps the time since which each of the `current` items has been present.
+fn follow<T: Ord + Copy>(since: &mut BTreeMap<T, Duration>, current: &[T], now: Duration) {
+    since.retain(|item, _| current.contains(item));
+    for item in current {
+        since.entry(*item).or_insert(now);
     }
 }
 

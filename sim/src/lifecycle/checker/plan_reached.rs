@@ -102,9 +102,9 @@ impl Plan {
                 is_stuck.then(|| "a lost target is not given up".to_owned())
             }
             (OperationState::Finished, OperationKind::Decommission(node)) => {
-                // A recovery can commit the end of a decommission, and then needs that node as the only survivor.
-                let is_last_resort = world.recovery.is_unfinished && world.image.nodes.keys().eq([&node]);
-                (world.image.is_used(node) && !is_last_resort).then(|| format!("node {node} still has replicas"))
+                // A recovery commits the end of a decommission together with later placements, which may need the node.
+                let has_replicas = world.image.is_used(node) && !world.recovery.is_unfinished;
+                has_replicas.then(|| format!("node {node} still has replicas"))
             }
             // A decommission may choose other targets.
             (OperationState::Failed, OperationKind::Decommission(_)) => {
