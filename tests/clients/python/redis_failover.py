@@ -1,6 +1,6 @@
 """Writers and readers of a stream, while the test kills the node that leads it. The program prints `leader=ID` once all
-of them work, and takes any line as the news of the kill. It prints `ok` if none has seen an error, and the stream and
-every reader have each entry once.
+of them work, and takes any line as the news of the kill. It prints `ok` if the stream and every reader have each entry
+once, and no client has seen an error. Only the count of an XACK may be lost.
 
 Needs FLOTILLA_REDIS and FLOTILLA_BOOTSTRAP, with the nodes in the order of their ids.
 """
@@ -61,8 +61,13 @@ def resender(key: str, clients: list[Client]) -> Callable[[], list[str]]:
 
 def work(client: Client, name: str) -> list[str]:
     taken = ids(entries(client.xreadgroup("workers", name, {KEY: ">"}, count=20, block=100)))
-    if taken:
-        client.xack(KEY, "workers", *taken)
+    try:
+        if taken:
+            expect("the acknowledged entries", client.xack(KEY, "workers", *taken), len(taken))
+    except redis.ResponseError as error:
+        if "the outcome is unknown" not in str(error):
+            raise
+        expect("the pending entries after a lost count", client.xpending_range(KEY, "workers", "-", "+", 1, name), [])
     return taken
 
 

@@ -280,7 +280,15 @@ class Redis:
                 response = self.call(lambda node: node.xreadgroup("workers", "one", {self.key: start}, count=100, block=100))
                 if entries := dict(response[0][1] if response else []):
                     self.read.update(int(fields[b"number"]) for fields in entries.values())
-                    self.call(lambda node: node.xack(self.key, "workers", *entries))
+                    self.acknowledge(list(entries))
+
+    def acknowledge(self, entries: list[bytes]) -> None:
+        try:
+            self.call(lambda node: node.xack(self.key, "workers", *entries))
+        except redis.ResponseError as error:
+            # The count is lost if the leader fails before it responds.
+            if "the outcome is unknown" not in str(error):
+                raise
 
 
 class Strings:
