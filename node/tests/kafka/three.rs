@@ -1,8 +1,9 @@
 //! Three nodes: a request to the wrong node gets a response that leads the client to the right one, in every version.
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use node::cluster::ClusterAdmin;
+use tokio::time::Instant;
 use wire::kafka::messages::create_partitions::CreatePartitionsTopic;
 use wire::kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use wire::kafka::messages::fetch::{FetchPartition, FetchTopic};
