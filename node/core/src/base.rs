@@ -29,7 +29,7 @@ use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::peer::Peers;
 use crate::peer::clock::SharedClock;
-use crate::router::{AppendBudget, LocalPartition, Router, Verdicts};
+use crate::router::{AppendBudget, LocalPartition, ReportedQuorum, Router, Verdicts};
 use crate::tasks::Tasks;
 
 pub use ask::{AskError, Gathered};
@@ -154,6 +154,17 @@ impl Base {
         self.router
             .former_leader(group)
             .map_or(leader, |former| Leader { node: former.node, epoch: epoch_of(former.term) })
+    }
+
+    /// Whether `group` has no leader with a quorum. A node that runs may have lost its replica, so only the leader's
+    /// own report of a quorum counts.
+    pub fn is_leaderless(&self, group: GroupId) -> bool {
+        let has_quorum = match self.router.reported_quorum(group) {
+            Some(ReportedQuorum::Present) => true,
+            Some(ReportedQuorum::Unconfirmed) => self.image().nodes.keys().all(|node| self.is_alive(*node)),
+            Some(ReportedQuorum::Lacking) | None => false,
+        };
+        self.leader(group).node.is_none() || !has_quorum
     }
 
     /// Whether another node would take over leaderships from this one.

@@ -26,7 +26,6 @@ use crate::cluster::{NodeFault, NodeReport};
 use crate::config::units::rounded_bytes;
 use crate::metrics::{FindingLabel, NodeLabel};
 use crate::peer::clock::ClockFault;
-use crate::router::ReportedQuorum;
 use crate::rpc::requests::{Digests, DiskContents, Duplicates, Security, Sizes};
 
 /// How long a Raft group whose majority runs may take to get a leader, as after its creation, before that is a finding.
@@ -122,16 +121,6 @@ impl Monitor {
     fn is_still_leaderless(&self, group: GroupId) -> bool {
         let exists = !group.is_partition() || self.image().placed(group).is_some();
         exists && self.is_leaderless(group)
-    }
-
-    /// A node that runs may have lost its replica, so only the leader's own report of a quorum counts.
-    fn is_leaderless(&self, group: GroupId) -> bool {
-        let has_quorum = match self.router.reported_quorum(group) {
-            Some(ReportedQuorum::Present) => true,
-            Some(ReportedQuorum::Unconfirmed) => self.image().nodes.keys().all(|node| self.is_alive(*node)),
-            Some(ReportedQuorum::Lacking) | None => false,
-        };
-        self.leader(group).node.is_none() || !has_quorum
     }
 
     /// Updates the metrics of health and of transactions. It knows only this node's readiness, bounds, certificate and
