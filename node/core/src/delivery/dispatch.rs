@@ -27,7 +27,8 @@ use super::queue::sync_state;
 use super::served_log::ServedLog;
 use super::{PEEK_MAX, QueueGateway, mirrors};
 use crate::rpc::queues::{Request, Response, Unpublished};
-use crate::rpc::streams::{Call, Outcome};
+use crate::rpc::repeats::Repeat;
+use crate::rpc::streams::{Call, CallError, Outcome};
 
 /// The maximum size of the batches in a peek response. A single larger message is still returned.
 const PEEK_BYTES: usize = 1 << 20;
@@ -162,6 +163,8 @@ async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<
     // Searches and fetches by offset do not count as consumption, because they serve the console and the gateways' own
     // lookups.
     let is_read = !matches!(call, Call::Search(..) | Call::WitnessedSearch(..) | Call::Fetch(_));
+    let proposals = &components.log.proposals;
+    let queued_before = (call.repeat() != Repeat::Safe).then(|| proposals.queued_total());
     match stream_calls::serve_call(components, call).await {
         Ok((outcome, parts)) => {
             if let Outcome::Page(page) | Outcome::Pulled(page, _) = &outcome {
@@ -172,6 +175,8 @@ async fn serve_stream(components: &LogComponents, call: Call) -> (Response, Vec<
             }
             (Response::Stream(Ok(outcome)), parts)
         }
+        // A deposed leader often fails before it proposes. The gateway may then believe the next leader's response.
+        Err(CallError::Retry) if queued_before == Some(proposals.queued_total()) => (Response::NotHere, Vec::new()),
         Err(unserved) => (Response::Stream(Err(unserved)), Vec::new()),
     }
 }

@@ -3,7 +3,7 @@
 //! The queue holds at most `WAITING_MAX` proposals. A proposal that does not fit, or is dropped without a response,
 //! fails with `CallError::Retry`, which tells the gateway to send the request again.
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use model::cursor::ackset::Ranges;
 use model::stream::{Change, Command, CursorRef, Reply};
@@ -71,6 +71,7 @@ pub(crate) struct ProposalQueue {
     /// Whether the proposer has stopped. Read and written only under the lock of `proposals`.
     is_closed: AtomicBool,
     has_proposals: Notify,
+    queued_total: AtomicU64,
 }
 
 impl ProposalQueue {
@@ -140,6 +141,11 @@ impl ProposalQueue {
         await_response(self.push(|responder| Proposal::Configure(which, changes, responder))).await
     }
 
+    /// The number of proposals that were ever queued. A call during which this number stays the same changes nothing.
+    pub(crate) fn queued_total(&self) -> u64 {
+        self.queued_total.load(Ordering::Relaxed)
+    }
+
     fn push<T>(&self, proposal: impl FnOnce(Responder<T>) -> Proposal) -> oneshot::Receiver<Result<T>> {
         let (responder, response) = oneshot::channel();
         {
@@ -149,6 +155,7 @@ impl ProposalQueue {
                 return response;
             }
             proposals.push_back(proposal(responder));
+            self.queued_total.fetch_add(1, Ordering::Relaxed);
         }
         self.has_proposals.notify_one();
         response

@@ -48,23 +48,25 @@ impl Request {
             Self::SyncConsumers { .. } | Self::Settle(_) | Self::Get { .. } => Repeat::Safe,
             Self::Deliver { .. } | Self::ReportConsumers | Self::Count | Self::Peek { .. } | Self::Load => Repeat::Safe,
             Self::Purge | Self::Seek(_) | Self::Reply(_) | Self::Mirror => Repeat::Never,
-            Self::Stream(call) => repeat_of(call),
+            Self::Stream(call) => call.repeat(),
         }
     }
 }
 
-fn repeat_of(call: &Call) -> Repeat {
-    use Call::*;
-    match call {
-        Describe | Read(_) | Fetch(_) | Wait { .. } | Cursors | Usage | Totals | Lifetime(_) => Repeat::Safe,
-        Search(..) | WitnessedSearch(..) | Subjects { .. } | Keyed { .. } | PlanTrim(..) => Repeat::Safe,
-        Open { .. } | OpenWith { .. } | Reader(_) | Seen(_) => Repeat::Safe,
-        Remove(ids) | Delete(ids, _) => Repeat::Counted(ids.len() as u64),
-        Erase(records) => Repeat::Counted(records.len() as u64),
-        Renew(_) => Repeat::Counted(1),
-        SetLast(_) => Repeat::Counted(0),
-        Trim(_) | TrimStep(_) => UNCOUNTABLE,
-        Cursor(_, call) | AfterReceipts { call, .. } => repeat_of_cursor_call(call),
+impl Call {
+    pub(crate) fn repeat(&self) -> Repeat {
+        use Call::*;
+        match self {
+            Describe | Read(_) | Fetch(_) | Wait { .. } | Cursors | Usage | Totals | Lifetime(_) => Repeat::Safe,
+            Search(..) | WitnessedSearch(..) | Subjects { .. } | Keyed { .. } | PlanTrim(..) => Repeat::Safe,
+            Open { .. } | OpenWith { .. } | Reader(_) | Seen(_) => Repeat::Safe,
+            Remove(ids) | Delete(ids, _) => Repeat::Counted(ids.len() as u64),
+            Erase(records) => Repeat::Counted(records.len() as u64),
+            Renew(_) => Repeat::Counted(1),
+            SetLast(_) => Repeat::Counted(0),
+            Trim(_) | TrimStep(_) => UNCOUNTABLE,
+            Cursor(_, call) | AfterReceipts { call, .. } => repeat_of_cursor_call(call),
+        }
     }
 }
 
