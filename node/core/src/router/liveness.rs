@@ -111,13 +111,15 @@ impl Router {
     pub fn heard(&self, from: NodeId, state: PeerState, leads: Option<BTreeMap<GroupId, Led>>) -> bool {
         let slack = self.slack().max(state.slack);
         let mut peers = self.peers.write();
+        // A node that was silent ever since this node started may have been paused all that time.
+        let was_missing = !peers.contains_key(&from) && self.uptime() >= GONE;
         let peer = peers.entry(from).or_insert_with(|| Peer::new(state));
         let restarted = peer.state.boot != state.boot;
         if restarted {
             *peer = Peer::new(state);
         }
 
-        if peer.seen.elapsed() >= GONE {
+        if was_missing || peer.seen.elapsed() >= GONE {
             peer.resumed = Some(Instant::now());
         }
         peer.state = state;
