@@ -46,7 +46,7 @@ pub struct ClientListener {
     pub cluster: Cluster,
     /// Whether every client needs a replicated log, so that a node that is out of service rejects new connections.
     pub needs_log: bool,
-    /// How long a connection may go on reading requests after the node has begun to stop.
+    /// How long a connection may continue to read requests after the node has begun to stop.
     pub stop_delay: Duration,
 }
 
