@@ -26,9 +26,10 @@ struct Candidate<'a> {
     id: &'a str,
 }
 
-/// Whether `command` creates an id in a shard that has reached its limit of ids.
-pub fn needs_room(shard: &CoordinatorMachine, command: &TransactionCommand) -> bool {
-    shard.sections.transactions.len() >= TRANSACTIONAL_IDS_PER_SHARD && shard.is_new_id(command)
+/// Whether `command` creates an id in a shard that may have reached its limit of ids. Each of the `ahead` commands that
+/// precede it in the same proposal can create an id too.
+pub fn needs_room(shard: &CoordinatorMachine, command: &TransactionCommand, ahead: usize) -> bool {
+    shard.sections.transactions.len() + ahead >= TRANSACTIONAL_IDS_PER_SHARD && shard.is_new_id(command)
 }
 
 /// The next eviction, or `None` if too few ids are finished. It spares the newer half of the application's ids, which

@@ -276,7 +276,7 @@ impl Coordinator {
             && let Some((mut command, mut after)) = self.queue.pop_front()
         {
             // An eviction is proposed alone, so it is planned from the state that it is applied to.
-            if eviction::is_needed(self, &command) {
+            if eviction::is_needed(self, &command, payloads.len()) {
                 if !payloads.is_empty() {
                     self.queue.push_front((command, after));
                     break;

@@ -68,11 +68,15 @@ fn a_full_shard_admits_a_new_id_after_an_eviction() {
     };
     let mut shard = Shard::at_epoch(0);
     add_ids(&mut shard, (1..TRANSACTIONAL_IDS_PER_SHARD).map(|number| format!("sink-{number}")));
-    assert!(eviction::needs_room(&shard.machine, &start("new")));
-    assert!(!eviction::needs_room(&shard.machine, &start(ID)));
+    assert!(eviction::needs_room(&shard.machine, &start("new"), 0));
+    assert!(!eviction::needs_room(&shard.machine, &start(ID), 0));
 
     let command = eviction::plan(&shard.machine).unwrap();
     shard.machine.apply_transaction(At { index: 2, term: 1, leader_ts: 0 }, command);
     assert_eq!(shard.machine.check_transaction(&start("new")), Ok(()));
+
+    let room = TRANSACTIONAL_IDS_PER_SHARD - shard.machine.transactions().count();
+    assert!(!eviction::needs_room(&shard.machine, &start("new"), room - 1));
+    assert!(eviction::needs_room(&shard.machine, &start("new"), room), "the commands ahead can fill the shard");
     assert!(shard.machine.transaction(ID).is_some());
 }

@@ -8,9 +8,9 @@ use model::named::Named;
 use super::{After, Coordinator};
 
 /// Always false below storage level 6, where a full shard rejects the id.
-pub(super) fn is_needed(coordinator: &Coordinator, command: &Command) -> bool {
+pub(super) fn is_needed(coordinator: &Coordinator, command: &Command, ahead: usize) -> bool {
     let Command::Transaction(Named(command)) = command else { return false };
-    coordinator.read(|shard| needs_room(shard, command)) == Some(true)
+    coordinator.read(|shard| needs_room(shard, command, ahead)) == Some(true)
         && coordinator.context.image.borrow().require(Level::V6).is_ok()
 }
 
