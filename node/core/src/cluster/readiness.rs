@@ -38,7 +38,9 @@ pub(super) struct Progress {
 impl Cluster {
     /// Whether this node can serve, and why not.
     pub fn readiness(&self) -> Readiness {
-        let reason = match &*self.membership.borrow() {
+        // `Access::lack` reads the membership too. A second borrow would deadlock behind a waiting writer.
+        let membership = self.membership.borrow().clone();
+        let reason = match &membership {
             _ if self.is_stopping() => Some("this node is stopping".to_owned()),
             _ if let Some(failure) = self.tasks.failure() => Some(failure.to_owned()),
             _ if let Some(frozen) = self.router.unopened(GroupId::CONTROLLER) => Some(frozen),
