@@ -21,6 +21,7 @@ def command(kafka: Kafka, user: str, may_describe: bool = True) -> list[Any]:
     if may_describe:
         for kind, name in (("topic", "*"), ("group", "*"), ("broker", "kafka-cluster")):
             kafka.allow(user, "describe describe_configs", kind, name)
+        kafka.allow(user, "read", "topic")
         kafka.allow(user, "describe", "transactional_id")
     return ["migrate", "run", kafka.url, "--dry-run", "--source-user", user, "--source-password-file", password,
             "--source-ca", certificates().ca, "--source-mechanism", "SCRAM-SHA-512"]

@@ -181,24 +181,11 @@ fn walk(table: &amqp::Table) {
     assert_eq!(again.iter().count(), table.iter().count());
 }
 
-/// Bytes as a Redis client receives them, at once and one by one: both ways give the same replies.
-pub fn resp_reply(bytes: &[u8]) {
-    let replies = |step: usize| {
-        let mut decoder = resp::ValueDecoder::default();
-        let mut input = BytesMut::new();
-        let mut replies = Vec::new();
-        for some in bytes.chunks(step) {
-            input.extend_from_slice(some);
-            while let Some(reply) = decoder.next(&mut input, 1 << 20).transpose() {
-                replies.push(reply);
-                if replies.last().is_some_and(Result::is_err) {
-                    return replies;
-                }
-            }
-        }
-        replies
-    };
-    assert_eq!(replies(bytes.len().max(1)), replies(1));
+/// A line of CLUSTER NODES: its slots can index a table of all slots.
+pub fn cluster_node(bytes: &[u8]) {
+    if let Some(node) = str::from_utf8(bytes).ok().and_then(resp::ClusterNode::parse) {
+        assert!(node.slots.iter().all(|range| *range.start().max(range.end()) < resp::SLOTS));
+    }
 }
 
 /// Bytes as a Redis connection receives them, at once and one by one: both ways give the same requests.
@@ -232,16 +219,6 @@ fn resp_requests(bytes: &[u8], step: usize) -> (Vec<u8>, Option<resp::Error>) {
         }
     }
     (written, None)
-}
-
-/// Bytes as a NATS client receives them: a reply needs all of its bytes, and no others.
-pub fn nats_reply(mut bytes: &[u8]) {
-    use wire::nats::next_reply;
-    while let Ok(Some((reply, length))) = next_reply(bytes, 1 << 20) {
-        assert_eq!(next_reply(&bytes[..length], 1 << 20), Ok(Some((reply, length))));
-        assert_eq!(next_reply(&bytes[..length - 1], 1 << 20), Ok(None));
-        bytes = &bytes[length..];
-    }
 }
 
 /// Bytes as a NATS connection receives them: an operation needs all of its bytes, and its headers survive a new block.

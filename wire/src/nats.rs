@@ -4,7 +4,6 @@
 
 mod headers;
 mod operation;
-mod reply;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +13,6 @@ use crate::Decimal;
 
 pub use headers::{Headers, fields, lines};
 pub use operation::{Error, LINE_BYTES_MAX, Next, Operation, next};
-pub use reply::{Reply, next_reply};
 
 /// A message as it is published or delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

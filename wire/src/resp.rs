@@ -3,17 +3,17 @@
 
 mod commands;
 mod glob;
+mod nodes;
 mod reply;
 mod request;
 #[cfg(test)]
 mod tests;
-mod value;
 
 pub use commands::{COMMANDS, Command, Keys, Kind, Unknown, Verb};
 pub use glob::Glob;
+pub use nodes::ClusterNode;
 pub use reply::{Protocol, Reply, put_array, put_bulk, put_joined_bulk, put_push};
 pub use request::{Decoder, Error, Limits, Request};
-pub use value::{Value, ValueDecoder, ValueError};
 
 /// The slots among which cluster clients divide the keys.
 pub const SLOTS: u16 = 16_384;

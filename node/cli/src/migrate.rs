@@ -13,6 +13,7 @@ mod end;
 mod endpoint;
 mod follow;
 mod kafka;
+mod late;
 mod ledger;
 mod moved;
 mod nats;
@@ -27,6 +28,7 @@ mod source;
 mod status;
 mod switch;
 mod verify;
+mod way_back;
 mod web;
 
 use std::collections::BTreeMap;
@@ -36,9 +38,9 @@ use anyhow::{Context as _, ensure};
 use node_core::migrations::{Migration, MigrationAction, MigrationSource};
 use serde_json::Value;
 
-use crate::output::Format;
+use crate::output::{self, Format};
 pub use args::Options;
-use args::{Cutover, Run, Verb, is_selected};
+use args::{Cutover, Logs, Run, Verb, is_selected};
 use endpoint::{Endpoint, Protocol};
 use ledger::{Fence, Ledger};
 use notes::{LogEntry, Side};
@@ -55,6 +57,8 @@ pub struct Context {
     /// The most bytes to read from the source in a second.
     pub rate: Option<u64>,
     target: Option<String>,
+    /// The URL of `--source`.
+    named: Option<String>,
 }
 
 impl Context {
@@ -96,7 +100,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         (Verb::Status, _) => {
             let mut list = ledger::list(&admin.admin).await?;
             list.migrations.retain(|record| named.as_ref().is_none_or(|url| *url == record.source.url));
-            return status::print(&list, output.output);
+            return status::print(&list, &ledger::topics(&admin.admin).await?, output.output);
         }
         (Verb::Abort(logs), _) => {
             return Box::pin(end::abort(&admin.admin, &chosen().await?, &logs.topics, output.output)).await;
@@ -107,7 +111,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     };
     let source = Endpoint::new(&url, &source)?;
     let rate = rate.map(|rate| rate.0);
-    let context = Context { source, admin: admin.admin, vhost, format: output.output, rate, target };
+    let context = Context { source, admin: admin.admin, vhost, format: output.output, rate, target, named };
     match (&verb, context.source.protocol) {
         (Verb::Run(run), _) if run.dry_run => tokio::select! {
             code = Box::pin(dry_run(&context, run)) => code,
@@ -146,23 +150,38 @@ fn select_logs(record: &Migration, patterns: &[String]) -> anyhow::Result<BTreeM
 async fn drive(source: &impl source::Source, context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
     // A wrong address or password fails here, before anything is retried.
     let identity = source.identity().await?;
+    let is_same = async |record: &Migration| {
+        if !identity.is_empty() {
+            return Ok(record.source.identity == identity);
+        }
+        let entries = notes::logs(record);
+        let logs = source.logs(Side::Source, &[]).await?;
+        Ok(logs.iter().any(|log| entries.get(&log.name).is_some_and(|it| it.identity.as_ref() == Some(&log.identity))))
+    };
+    let known = Box::pin(find(context, is_same)).await?;
     if let Verb::Run(run) = verb {
-        let ledger = start(context, identity, &run.only).await?;
+        let ledger = start(context, known, identity, Some(run)).await?;
         return Box::pin(follow::run(source, &ledger, context.rate)).await;
     }
 
-    let ledger = &Ledger::new(&context.admin, &choose(&context.admin, Some(&context.source.url)).await?.name).await?;
+    let known = known.with_context(|| unknown_source(context))?;
+    let ledger = &Ledger::new(&context.admin, &known.name).await?;
     ledger.refresh().await?;
     let request = match verb {
         Verb::Cutover(Cutover { set, no_rollback, accept_gaps }) => {
             Request { to: Side::Flotilla, set, copies_back: !no_rollback, accepts_gaps: *accept_gaps }
         }
         Verb::Rollback(set) => Request { to: Side::Source, set, copies_back: true, accepts_gaps: false },
-        Verb::Verify(logs) => {
-            let logs = select_logs(&ledger.record(), &logs.topics)?;
+        Verb::Verify(Logs { topics }) => {
+            let logs = select_logs(&ledger.record(), topics)?;
             let mut plan = Box::pin(plan::Survey::take(source, ledger)).await?.plan(None);
             plan.logs.retain(|log, _| logs.contains_key(log));
             plan.stopped.retain(|log, _| logs.contains_key(log));
+            for (log, _) in
+                plan.unjoined.iter().filter(|(log, side)| **side == Side::Source && is_selected(topics, log))
+            {
+                plan.stopped.insert(log.clone(), "the log is not copied".to_owned());
+            }
             let board = &session::Board::default();
             let session = session::Session { source, ledger, board, plan: &plan, rate: context.rate };
             return Box::pin(verify::run(&session, context.format)).await;
@@ -172,21 +191,67 @@ async fn drive(source: &impl source::Source, context: &Context, verb: &Verb) -> 
     Box::pin(switch::run(source, ledger, context, request)).await
 }
 
-/// Creates or resumes the migration, and fences an earlier `run`.
-async fn start(context: &Context, identity: String, only: &[String]) -> anyhow::Result<Ledger> {
-    let url = context.source.url.clone();
-    let is_same = |known: &MigrationSource| known.url == url || (!identity.is_empty() && known.identity == identity);
-    let known = ledger::list(&context.admin).await?.migrations.into_iter().find(|record| is_same(&record.source));
-    let name = format!("{}:{}", context.source.protocol.scheme(), context.source.addresses[0].replace(['[', ']'], ""));
-    // Each database of a Redis server is a source of its own.
-    let name = if context.source.path.is_empty() { name } else { format!("{name}:{}", context.source.path) };
-    let known = known.unwrap_or_else(|| Migration { name, ..Migration::default() });
+/// The name that a new migration from the source gets. Each database of a Redis server is a source of its own.
+fn new_name(Endpoint { protocol, addresses, path, .. }: &Endpoint) -> String {
+    let name = format!("{}:{}", protocol.scheme(), addresses[0].replace(['[', ']'], ""));
+    if path.is_empty() { name } else { format!("{name}:{path}") }
+}
 
-    // A restart without --only must not begin to copy everything.
-    let only = if only.is_empty() { known.source.only } else { only.to_vec() };
+/// The migration that the command continues. A source with a new address is recognized by `has_its_data`, or named by
+/// the operator, as in `run NEW --source OLD`.
+async fn find(
+    context: &Context,
+    has_its_data: impl AsyncFn(&Migration) -> anyhow::Result<bool>,
+) -> anyhow::Result<Option<Migration>> {
+    let Endpoint { url, protocol, .. } = &context.source;
+    let mut records = ledger::list(&context.admin).await?.migrations;
+    records.retain(|record| record.source.url.starts_with(protocol.scheme()));
+    let is_named =
+        |record: &&Migration| record.source.url == *url || Some(&record.source.url) == context.named.as_ref();
+    let mut found = Vec::from_iter(records.iter().filter(is_named).cloned());
+    if found.is_empty() {
+        for record in records {
+            if record.name == new_name(&context.source) || has_its_data(&record).await? {
+                found.push(record);
+            }
+        }
+    }
+    let urls = Vec::from_iter(found.iter().map(|record| record.source.url.as_str())).join(" and ");
+    ensure!(found.len() < 2, "{url} cannot continue both the migrations from {urls}: use the URL of each");
+    Ok(found.pop())
+}
+
+fn unknown_source(context: &Context) -> String {
+    let url = &context.source.url;
+    format!(
+        "no migration began with the data at {url}: start one with `flotilla migrate run {url}`. If that is the \
+         new address of a source, add `--source OLD_URL` to that command"
+    )
+}
+
+/// Creates or resumes the migration, and fences an earlier `run`.
+async fn start(
+    context: &Context,
+    known: Option<Migration>,
+    identity: String,
+    run: Option<&Run>,
+) -> anyhow::Result<Ledger> {
+    let url = context.source.url.clone();
+    if let Some(known) = known.as_ref().filter(|known| known.source.url != url) {
+        output::note(format!("the migration from {} continues at the address {url}", known.source.url));
+    }
+    let known = known.unwrap_or_else(|| Migration { name: new_name(&context.source), ..Migration::default() });
+
+    // A restart without the options must not begin to copy everything, or to delete at the source.
+    let only = run.map(|run| run.only.clone()).filter(|only| !only.is_empty()).unwrap_or(known.source.only);
+    let mut changes = vec![notes::unset(notes::LAGS)];
+    if let Some(append_only) = run.and_then(|run| run.append_only) {
+        changes.push(notes::set(notes::APPEND_ONLY, &append_only));
+    }
+
     let ledger = Ledger::new(&context.admin, &known.name).await?;
     let start = MigrationAction::Start(MigrationSource { url, identity, only });
-    let epoch = ledger.act(start, vec![notes::unset(notes::LAGS)]).await?.context("the migration has just ended")?;
+    let epoch = ledger.act(start, changes).await?.context("the migration has just ended")?;
     ledger.fence.replace(Fence::Epoch(epoch));
     Ok(ledger)
 }

@@ -21,7 +21,6 @@ from cluster import ADMIN, BOOTSTRAP, NATS, PATIENCE_SECONDS, batch, eventually,
 from fill_groups import commit
 from fill_level3 import IN_LOG, IN_SNAPSHOT
 from fill_topics import NOT_ENOUGH_REPLICAS, add_partitions, append
-from security import as_owner
 from transactions import read_committed
 
 NAMES = (IN_SNAPSHOT, IN_LOG)
@@ -53,11 +52,6 @@ def buckets(name: str) -> list[str]:
 def read() -> dict[str, Any]:
     """The other programs read the records, groups, buckets and streams."""
     return {row["name"]: row for row in eventually(lambda: http("GET", "/v1/migrations"))["migrations"]}
-
-
-def record(protocol: str) -> dict[str, Any]:
-    (found,) = [row for name, row in read().items() if name.startswith(protocol)]
-    return found
 
 
 @contextmanager
@@ -218,13 +212,6 @@ def fill(name: str) -> None:
             leave_uncopied(each)
 
 
-def follow_source(protocol: str) -> None:
-    """The source has other ports in each test. Only Kafka has an identity by which `run` recognizes it there."""
-    stored = record(protocol)
-    start = stored["source"] | {"url": url(protocol)}
-    as_owner("POST", f"/v1/migrations/{stored['name']}", {"action": {"start": start}})
-
-
 def check_read_only() -> None:
     for name in NAMES:
         mirror, _, returned = topics(name)
@@ -248,7 +235,6 @@ def use_kafka() -> None:
 
 
 def use_nats() -> None:
-    follow_source("nats")
     mirrors = [buckets(name)[0] for name in NAMES]
     with started(f"run {url('nats')}"):
         await_copied("nats", [f"KV_{bucket}" for bucket in mirrors])
@@ -258,7 +244,6 @@ def use_nats() -> None:
 
 
 def use_redis() -> None:
-    follow_source("redis")
     strings = [f"{TOPIC_PREFIX}lock:{name}" for name in NAMES]
     for string in strings:
         assert redis_streams.connect().set(string, "bob", ifeq="ann")
@@ -271,7 +256,8 @@ def use_redis() -> None:
 
 
 def go_on() -> None:
-    """The three migrations continue side by side, because each move waits 5 s for its application to stop."""
+    """The three migrations continue side by side, because each move waits 5 s for its application to stop. The source
+    has other ports in each test, so each migration must also recognize it at a new address."""
     check_read_only()
     with ThreadPoolExecutor() as threads:
         for result in [threads.submit(step) for step in (use_kafka, use_nats, use_redis)]:

@@ -90,18 +90,18 @@ fn begins_connect(input: &[u8]) -> bool {
     input.first_chunk::<8>().is_some_and(|start| start.eq_ignore_ascii_case(b"CONNECT "))
 }
 
-/// The line of a publish, or of a delivered message.
-pub(super) struct Announced<'a> {
-    pub subject: &'a str,
-    pub reply: &'a str,
-    pub header_bytes: usize,
+/// The line of a publish.
+struct Announced<'a> {
+    subject: &'a str,
+    reply: &'a str,
+    header_bytes: usize,
     /// Of headers and payload.
-    pub bytes: usize,
+    bytes: usize,
 }
 
 impl<'a> Announced<'a> {
     /// The publish whose headers begin at `start`.
-    pub fn read(self, input: &'a [u8], start: usize, payload_max: usize) -> Result<Next<'a>, Error> {
+    fn read(self, input: &'a [u8], start: usize, payload_max: usize) -> Result<Next<'a>, Error> {
         let Self { subject, reply, header_bytes, bytes } = self;
         if bytes > payload_max {
             return Err(Error::LongPayload);
@@ -118,6 +118,6 @@ impl<'a> Announced<'a> {
     }
 }
 
-pub(super) fn number(word: &str) -> Result<usize, Error> {
+fn number(word: &str) -> Result<usize, Error> {
     word.parse().ok().filter(|_| !word.starts_with('+')).ok_or(Error::Malformed)
 }

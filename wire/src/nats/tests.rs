@@ -1,6 +1,6 @@
 //! Operations, messages and headers against known bytes. Also keeps the seeds of the fuzz target current.
 
-use super::{Error, Headers, Message, Next, Operation, Reply, fields, lines, next, next_reply};
+use super::{Error, Headers, Message, Next, Operation, fields, lines, next};
 use crate::sasl::LOGIN_BYTES_MAX;
 use crate::testing::check_seed;
 
@@ -53,39 +53,6 @@ fn only_connect_has_room_for_a_token() {
     for line in [format!("CONNECT x{options}\r\n"), format!("SUB {options} 1\r\n")] {
         assert_eq!(next(line.as_bytes(), PAYLOAD_MAX), Err(Error::LongLine));
     }
-}
-
-#[test]
-fn a_reply_is_read_once_it_is_whole() {
-    let plain = Message { subject: "a", payload: b"x\r\n", ..Message::default() };
-    let status = Message { subject: "a", reply: "r", headers: b"NATS/1.0 503\r\n\r\n", payload: b"" };
-    for (name, bytes, reply) in [
-        ("info", "INFO {\"a\": 1} \r\n", Reply::Info("{\"a\": 1}")),
-        ("ping", "PING\r\n", Reply::Ping),
-        ("error", "-ERR 'Stale Connection'\r\n", Reply::Error("Stale Connection")),
-        ("message", "MSG a 1 3\r\nx\r\n\r\n", Reply::Message(plain)),
-        ("status", "HMSG a 1 r 16 16\r\nNATS/1.0 503\r\n\r\n\r\n", Reply::Message(status)),
-    ] {
-        let bytes = bytes.as_bytes();
-        check_seed("nats_reply", name, bytes);
-        assert_eq!(next_reply(&[bytes, b"PING"].concat(), PAYLOAD_MAX), Ok(Some((reply, bytes.len()))));
-        for cut in 0..bytes.len() {
-            assert_eq!(next_reply(&bytes[..cut], PAYLOAD_MAX), Ok(None), "{name} at {cut}");
-        }
-    }
-}
-
-#[test]
-fn malformed_and_oversized_replies_are_refused() {
-    for (name, bytes, error) in [
-        ("http", "HTTP/1.1 400 Bad Request\r\n", Error::Unknown),
-        ("long", "MSG a 1 18446744073709551615\r\n", Error::LongPayload),
-        ("header-bytes", "HMSG a 1 9 1\r\nx\r\n", Error::Malformed),
-    ] {
-        check_seed("nats_reply", &format!("killer-{name}"), bytes.as_bytes());
-        assert_eq!(next_reply(bytes.as_bytes(), PAYLOAD_MAX), Err(error), "{name}");
-    }
-    assert_eq!(next_reply(&b"x".repeat(64 << 10), PAYLOAD_MAX), Err(Error::LongLine));
 }
 
 #[test]

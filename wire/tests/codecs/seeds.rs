@@ -154,19 +154,14 @@ fn decompression() {
 }
 
 #[test]
-fn resp_replies() {
-    run("resp_reply", targets::resp_reply, 0, None, 0);
-}
-
-#[test]
 fn resp() {
     run("resp", targets::resp, 0, None, 0);
+    run("cluster_node", targets::cluster_node, 0, None, 0);
 }
 
 #[test]
 fn nats() {
     run("nats", targets::nats, 0, None, 0);
-    run("nats_reply", targets::nats_reply, 0, None, 0);
 }
 
 #[test]

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use wire::kafka::messages::ListGroupsRequest;
+use wire::kafka::messages::offset_fetch::OffsetFetchRequestGroup;
+use wire::kafka::messages::{ListGroupsRequest, OffsetFetchRequest};
 
-use super::group::{commit_request, fetch_commits};
-use super::{Client, Commits, Error};
+use super::group::{commit_request, fetch_commits, read_commits};
+use super::{Client, Commits, Error, text};
+
+const GROUPS_PER_REQUEST: usize = 500;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupType {
@@ -29,26 +32,15 @@ impl Client {
 impl GroupAdmin<'_> {
     /// The groups that this user may describe. Each broker lists only those that it coordinates, so all must answer.
     pub async fn groups(self) -> Result<BTreeMap<String, GroupType>, Error> {
-        match self.reachable_groups().await? {
-            (groups, None) => Ok(groups),
-            (_, Some(error)) => Err(error),
-        }
-    }
-
-    /// The groups of the brokers that answer, and the error of a broker that does not.
-    pub async fn reachable_groups(self) -> Result<(BTreeMap<String, GroupType>, Option<Error>), Error> {
         let mut groups = BTreeMap::new();
-        let mut failure = None;
         for broker in self.0.metadata(Some(&[]), false).await?.brokers {
-            match self.groups_of(broker.node_id).await {
-                Ok(listed) => groups.extend(listed),
-                Err(error) => failure = Some(error),
-            }
+            groups.extend(self.groups_of(broker.node_id).await?);
         }
-        Ok((groups, failure))
+        Ok(groups)
     }
 
-    async fn groups_of(self, broker: i32) -> Result<Vec<(String, GroupType)>, Error> {
+    /// The groups that one broker coordinates.
+    pub async fn groups_of(self, broker: i32) -> Result<Vec<(String, GroupType)>, Error> {
         let answer = self.0.broker(broker).await?.call(&ListGroupsRequest::default()).await?;
         Error::check(answer.error_code)?;
         let typed = answer.groups.iter().map(|group| {
@@ -65,6 +57,23 @@ impl GroupAdmin<'_> {
     /// What a group has committed in all topics. Commits of open transactions are left out.
     pub async fn commits(self, group: &str) -> Result<Commits, Error> {
         fetch_commits(self.0, group, None, false).await
+    }
+
+    /// Like [`Self::commits`], for many groups of one coordinator (KIP-709). Does not retry.
+    pub async fn commits_at(
+        self,
+        broker: i32,
+        groups: &[&str],
+    ) -> Result<Vec<(String, Result<Commits, Error>)>, Error> {
+        let asked =
+            |group: &&str| OffsetFetchRequestGroup { group_id: text(group), topics: None, ..Default::default() };
+        let mut commits = Vec::new();
+        for groups in groups.chunks(GROUPS_PER_REQUEST) {
+            let request = OffsetFetchRequest { groups: groups.iter().map(asked).collect(), ..Default::default() };
+            let answers = self.0.broker(broker).await?.call(&request).await?.groups;
+            commits.extend(answers.into_iter().map(|answer| (answer.group_id.to_string(), read_commits(answer))));
+        }
+        Ok(commits)
     }
 
     /// Like [`Self::commits`], but fails with UNSTABLE_OFFSET_COMMIT while a transaction has commits of the group.

@@ -41,6 +41,8 @@ pub struct FetchLimits {
     pub wait: Duration,
     pub bytes: i32,
     pub partition_bytes: i32,
+    /// Whether to stop before the oldest open transaction.
+    pub is_committed: bool,
 }
 
 /// What one fetch gave for one partition.
@@ -68,6 +70,11 @@ impl Fetched {
             }
         }
         Ok(records)
+    }
+
+    /// All batches, including markers and those of aborted and open transactions.
+    pub fn all_batches(&self) -> Result<Vec<Batch>, Error> {
+        Ok(read_batches(self.batches.clone()).collect::<Result<_, _>>()?)
     }
 
     /// The batches that are neither markers nor aborted; advances `position` past those too. Stops before an
@@ -171,7 +178,7 @@ impl Client {
     pub async fn fetch(&self, positions: &[Position], wait: Duration) -> Result<Vec<Fetched>, Error> {
         let Some(first) = positions.first() else { return Ok(Vec::new()) };
         let address = self.leader_address(&first.topic, first.partition).await?;
-        let limits = FetchLimits { wait, bytes: FETCH_BYTES, partition_bytes: PARTITION_BYTES };
+        let limits = FetchLimits { wait, bytes: FETCH_BYTES, partition_bytes: PARTITION_BYTES, is_committed: true };
         let mut fetched = Vec::new();
         for (_, outcome) in self.fetch_from(&address, positions, limits).await? {
             match outcome {
@@ -183,9 +190,9 @@ impl Client {
     }
 
     /// Reads about `bytes` of one partition, and at least one batch. Does not wait for data, and does not retry.
-    pub async fn fetch_partition(&self, position: &Position, bytes: i32) -> Result<Fetched, Error> {
+    pub async fn fetch_partition(&self, position: &Position, bytes: i32, is_committed: bool) -> Result<Fetched, Error> {
         let address = self.leader_address(&position.topic, position.partition).await?;
-        let limits = FetchLimits { wait: Duration::ZERO, bytes, partition_bytes: bytes };
+        let limits = FetchLimits { wait: Duration::ZERO, bytes, partition_bytes: bytes, is_committed };
         self.fetch_from(&address, std::slice::from_ref(position), limits).await?.pop().ok_or(Error::NoLeader)?.1
     }
 
@@ -210,7 +217,7 @@ impl Client {
         let request = FetchRequest {
             max_wait_ms: i32::try_from(limits.wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
-            isolation_level: READ_COMMITTED,
+            isolation_level: if limits.is_committed { READ_COMMITTED } else { READ_UNCOMMITTED },
             max_bytes: limits.bytes,
             topics: positions.chunk_by(|one, other| one.topic == other.topic).map(topic).collect(),
             ..Default::default()
@@ -221,6 +228,12 @@ impl Client {
         }
         let response = response?;
         Error::check(response.error_code)?;
+        // Over a quota, Kafka sends no partitions, and delays the connection's next request (KIP-219).
+        if response.responses.is_empty() && response.throttle_time_ms > 0 {
+            let error = || Error::Code { code: ErrorCode::ThrottlingQuotaExceeded, message: None };
+            let throttled = |it: &Position| ((it.topic.clone(), it.partition), Err(error()));
+            return Ok(positions.iter().map(throttled).collect());
+        }
 
         let mut outcomes = Vec::new();
         for topic in response.responses {

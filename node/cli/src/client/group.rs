@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use wire::kafka::messages::leave_group::MemberIdentity;
 use wire::kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use wire::kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use wire::kafka::messages::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponseGroup,
+};
 use wire::kafka::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest, DeleteGroupsResponse,
     DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest, LeaveGroupRequest, LeaveGroupResponse,
@@ -154,25 +156,26 @@ pub(super) async fn fetch_commits(
 ) -> Result<Commits, Error> {
     let asked = OffsetFetchRequestGroup { group_id: text(group), topics, ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![asked], require_stable, ..Default::default() };
-    let read = |answer: OffsetFetchResponse| {
-        let answer = answer.groups.into_iter().next().ok_or(Error::NoLeader)?;
-        if answer.error_code != ErrorCode::GroupIdNotFound.code() {
-            Error::check(answer.error_code)?;
-        }
-        let mut commits = Commits::new();
-        for topic in answer.topics {
-            for partition in topic.partitions {
-                Error::check(partition.error_code)?;
-                if partition.committed_offset >= 0 {
-                    let metadata = partition.metadata.map(|metadata| metadata.to_string()).unwrap_or_default();
-                    let commit = Commit { offset: partition.committed_offset, metadata };
-                    commits.insert((topic.name.to_string(), partition.partition_index), commit);
-                }
+    let read = |answer: OffsetFetchResponse| read_commits(answer.groups.into_iter().next().ok_or(Error::NoLeader)?);
+    client.ask_coordinator(group, &request, read).await
+}
+
+pub(super) fn read_commits(answer: OffsetFetchResponseGroup) -> Result<Commits, Error> {
+    if answer.error_code != ErrorCode::GroupIdNotFound.code() {
+        Error::check(answer.error_code)?;
+    }
+    let mut commits = Commits::new();
+    for topic in answer.topics {
+        for partition in topic.partitions {
+            Error::check(partition.error_code)?;
+            if partition.committed_offset >= 0 {
+                let metadata = partition.metadata.map(|metadata| metadata.to_string()).unwrap_or_default();
+                let commit = Commit { offset: partition.committed_offset, metadata };
+                commits.insert((topic.name.to_string(), partition.partition_index), commit);
             }
         }
-        Ok(commits)
-    };
-    client.ask_coordinator(group, &request, read).await
+    }
+    Ok(commits)
 }
 
 pub(super) fn commits_of(topic: &str, offsets: &Offsets) -> Commits {

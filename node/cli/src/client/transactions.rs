@@ -1,4 +1,4 @@
-//! Finds the transactions that hold up the readers of a topic, over the Kafka protocol (KIP-664).
+//! The state of the producers of a partition, and the transactions that hold up its readers (KIP-664).
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use wire::kafka::messages::describe_producers::TopicRequest;
 use wire::kafka::messages::{DescribeProducersRequest, ListTransactionsRequest, RequestBody};
 
-use super::{Client, text};
+use super::{Client, Error, text};
 
 const UNFINISHED: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 
@@ -50,6 +50,16 @@ impl Client {
         }
         open.sort_by_key(|transaction| transaction.partition);
         open
+    }
+
+    /// The sequence of the last record that the leader has appended for a producer, even if it is not yet replicated.
+    pub async fn last_sequence(&self, topic: &str, index: i32, producer_id: i64) -> Result<Option<i32>, Error> {
+        let topics = vec![TopicRequest { name: text(topic), partition_indexes: vec![index], ..Default::default() }];
+        let request = DescribeProducersRequest { topics, ..Default::default() };
+        let response = self.leader(topic, index).await?.call(&request).await?;
+        let partition = response.topics.iter().flat_map(|topic| &topic.partitions).next().ok_or(Error::NoLeader)?;
+        Error::check(partition.error_code)?;
+        Ok(partition.active_producers.iter().find(|it| it.producer_id == producer_id).map(|it| it.last_sequence))
     }
 
     /// The responses of the known brokers that give one.

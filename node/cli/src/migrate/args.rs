@@ -42,7 +42,7 @@ pub enum Verb {
     /// Assess a source, or start or resume its migration. For Kafka and NATS, keeps copying until it is stopped
     #[command(after_help = "Examples:
   flotilla migrate run kafka://old:9092 --dry-run
-  flotilla migrate run kafka://old:9092 --only 'orders*'")]
+  flotilla migrate run kafka://old:9092 --only 'orders*' --append-only")]
     Run(Run),
     /// Show the side, the lag and the problems of each log and group
     #[command(after_help = "Examples:\n  flotilla migrate status")]
@@ -54,7 +54,7 @@ pub enum Verb {
     #[command(after_help = "Examples:
   flotilla migrate cutover --topic orders --group billing
   flotilla migrate cutover --stream ORDERS --no-rollback
-  flotilla migrate cutover --topic orders --late")]
+  flotilla migrate cutover --topic orders --late --dry-run")]
     Cutover(Cutover),
     /// Make the source the active side again. Stop the application first
     #[command(after_help = "Examples:
@@ -84,6 +84,9 @@ pub struct Run {
     /// Only the topics, streams or queues that match this pattern, such as 'orders*'. Can be repeated
     #[arg(long, value_name = "PATTERN")]
     pub only: Vec<String>,
+    /// Delete and shorten nothing at the source. The migration keeps this choice until --append-only=false
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub append_only: Option<bool>,
     /// URL of RabbitMQ's management API, or of the monitoring port of NATS
     #[arg(long, value_name = "URL")]
     pub source_http: Option<String>,
@@ -119,6 +122,9 @@ pub struct Move {
     /// Choose this side after both sides were written: append the other side's new records, out of order
     #[arg(long)]
     pub late: bool,
+    /// With --late, only print the records that would be appended
+    #[arg(long, requires = "late")]
+    pub dry_run: bool,
     /// For a group that committed on both sides, whose positions to keep
     #[arg(long, value_enum, value_name = "SIDE")]
     pub keep_positions: Option<super::source::Side>,

@@ -174,8 +174,10 @@ impl<S: Source> Lane<'_, S> {
     }
 
     async fn fail(&mut self, partition: &Partition, fault: Fault) -> Result<()> {
-        self.tracks.remove(partition);
-        self.failed_at.insert(partition.clone(), Instant::now());
+        if !matches!(fault, Fault::Throttled(_)) {
+            self.tracks.remove(partition);
+            self.failed_at.insert(partition.clone(), Instant::now());
+        }
         self.session.handle(partition, fault).await
     }
 

@@ -12,6 +12,7 @@ use super::{claim, select_logs};
 use crate::output::{self, Format};
 
 pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format: Format) -> Result<ExitCode> {
+    warn_of_parts(record);
     if let Some((name, _)) = super::redis::sides(record)?.iter().find(|(_, side)| *side == Side::Flotilla) {
         bail!("{name} is active in Flotilla: use `flotilla migrate rollback` first, or `flotilla migrate finish`");
     }
@@ -20,7 +21,7 @@ pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format:
     let delete = async {
         for log in logs.keys() {
             if let Some(group) = notes::readers(&ledger.record(), log, Side::Flotilla).first() {
-                bail!("group {group} reads {log} in Flotilla: move it back with `flotilla migrate rollback` first");
+                bail!("group {group} reads {log} in Flotilla: first run `flotilla migrate rollback --group {group}`");
             }
         }
         if patterns.is_empty() {
@@ -43,6 +44,7 @@ pub async fn abort(admin: &str, record: &Migration, patterns: &[String], format:
 }
 
 pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format) -> Result<ExitCode> {
+    warn_of_parts(record);
     if let Some(problem) = record.report.problems.first().filter(|_| !force && record.source.url.starts_with("redis")) {
         bail!("{problem}. To finish nevertheless, use --force");
     }
@@ -66,4 +68,12 @@ pub async fn finish(admin: &str, record: &Migration, force: bool, format: Format
     }
     output::print(format, &json!({"released": logs}), |_| "the migration has ended\n".to_owned())?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says what a migration from Redis has moved only in part.
+fn warn_of_parts(record: &Migration) {
+    notes::get::<String>(record, notes::OMITTED).into_iter().for_each(output::warn);
+    for key in super::redis::partial_copies(record) {
+        output::warn(format!("an interrupted cutover may have left a part of {key} in Flotilla: delete it with DEL"));
+    }
 }

@@ -17,7 +17,7 @@ const PASSWORD: &str = "FLOTILLA_SOURCE_PASSWORD";
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Source")]
 pub struct SourceOptions {
-    /// URL of the source, if the cluster has several migrations
+    /// URL of the source, if the cluster has several migrations or the source has a new address
     #[arg(long = "source", value_name = "URL", global = true)]
     pub url: Option<String>,
     /// User at the source. The password is read from FLOTILLA_SOURCE_PASSWORD or --source-password-file
@@ -35,6 +35,9 @@ pub struct SourceOptions {
     /// SASL mechanism of a Kafka source [default: plain with TLS, otherwise scram-sha-256]
     #[arg(long, env = "FLOTILLA_SOURCE_MECHANISM", value_name = "NAME", ignore_case = true, global = true)]
     source_mechanism: Option<Mechanism>,
+    /// Credentials file for a NATS source, with a user's JWT and NKey seed
+    #[arg(long, env = "FLOTILLA_SOURCE_CREDS", value_name = "FILE", global = true)]
+    source_creds: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +70,8 @@ pub struct Endpoint {
     pub path: String,
     /// A password without `--source-user` has an empty name.
     pub credentials: Credentials,
+    /// The contents of a credentials file of NATS.
+    pub nats_creds: Option<Secret>,
 }
 
 impl Endpoint {
@@ -93,7 +98,9 @@ impl Endpoint {
         let credentials =
             Credentials { tls, user: options.user()?, mechanism: options.source_mechanism, token_file: None };
         let path = percent_decode_str(path).decode_utf8_lossy().into_owned();
-        Ok(Self { protocol, url, addresses, path, credentials })
+        let nats_creds = options.source_creds.as_ref().map(|file| read_text(file)).transpose()?;
+        ensure!(nats_creds.is_none() || protocol == Protocol::Nats, "--source-creds applies only to a NATS source");
+        Ok(Self { protocol, url, addresses, path, credentials, nats_creds: nats_creds.map(|text| Secret::new(&text)) })
     }
 }
 

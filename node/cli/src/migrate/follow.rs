@@ -167,7 +167,7 @@ impl<S: Source> Follower<'_, S> {
 
     async fn copy_settings(&self, plan: &Plan, to: Side) {
         for (name, planned) in plan.logs.iter().filter(|(_, planned)| planned.is_copied_from(to.other())) {
-            if let Err(error) = Box::pin(self.source.define(to, &planned.log)).await {
+            if let Err(error) = Box::pin(self.source.configure(self.ledger, to, &planned.log)).await {
                 self.board.wait_for(format!("the settings of {name} are not copied to {}: {error:#}", to.in_words()));
             }
         }

@@ -13,22 +13,25 @@ mod reader;
 mod rights;
 mod sides;
 mod transfer;
+mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
+use node_admin::views::Cluster;
 use parking_lot::Mutex;
-use wire::kafka::messages::OffsetFetchRequest;
+use wire::kafka::ApiKey;
 
 use super::ledger::Ledger;
-use super::source::{Bounds, Chunk, Log, Moved, Outcomes, Partition, Positions, Side, Source};
+use super::source::{Bounds, Chunk, Fault, Log, Moved, Outcomes, Partition, Positions, Side, Source};
 use super::{Context, Verb};
 use crate::client::Client;
 use crate::credentials::client_of;
 pub use assess::assess;
 use sides::Sides;
+use writer::Writer;
 
 /// The version of OffsetFetch that came with Kafka 3.0.
 const OFFSET_FETCH_MIN: i16 = 8;
@@ -43,6 +46,11 @@ struct Kafka {
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     let source = Client::with(&context.source.addresses.join(","), context.source.credentials.clone());
     let flotilla = client_of(&context.target_addresses().await?.join(","));
+    if context.target.is_some() {
+        let cluster: Cluster = crate::get(&context.admin, "/v1/cluster").await?.json()?;
+        let found = flotilla.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default();
+        ensure!(found.as_str() == cluster.cluster_id, "the target is not this Flotilla cluster: check --target");
+    }
     let kafka = Kafka {
         sides: Sides { source, flotilla },
         translator: back::Translator::default(),
@@ -51,13 +59,23 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     Box::pin(super::drive(&kafka, context, verb)).await
 }
 
+async fn is_supported(source: &Client) -> Result<bool> {
+    let offered = source.any().await?.versions().get(&(ApiKey::OffsetFetch as i16)).copied();
+    Ok(offered.is_some_and(|(_, newest)| newest >= OFFSET_FETCH_MIN))
+}
+
+impl Kafka {
+    fn writer<'a>(&'a self, ledger: &'a Ledger, to: Side) -> Writer<'a> {
+        Writer { sides: &self.sides, ledger, to }
+    }
+}
+
 impl Source for Kafka {
     const HAS_WAY_BACK: bool = true;
 
     async fn identity(&self) -> Result<String> {
         let source = &self.sides.source;
-        let version = source.any().await?.version::<OffsetFetchRequest>()?;
-        ensure!(version >= OFFSET_FETCH_MIN, "the source is older than Kafka 3.0: upgrade it, or use MirrorMaker");
+        ensure!(is_supported(source).await?, "the source is older than Kafka 3.0: upgrade it, or use MirrorMaker");
         Ok(source.metadata(Some(&[]), false).await?.cluster_id.unwrap_or_default().to_string())
     }
 
@@ -73,8 +91,17 @@ impl Source for Kafka {
         log.to_owned()
     }
 
-    async fn define(&self, to: Side, log: &Log) -> Result<()> {
-        configs::define(&self.sides, to, log).await
+    async fn create(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()> {
+        let writer = self.writer(ledger, to);
+        writer.create_topic(&log.name, log.partitions, &configs::wanted(writer, &log.name).await?).await
+    }
+
+    async fn grow(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()> {
+        self.writer(ledger, to).add_partitions(&log.name, log.partitions).await
+    }
+
+    async fn configure(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()> {
+        configs::copy(self.writer(ledger, to), &log.name).await
     }
 
     async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
@@ -82,19 +109,23 @@ impl Source for Kafka {
     }
 
     async fn read(&self, side: Side, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk> {
-        sides::read(self.sides.client(side), ranges, bytes_max).await
+        sides::read(&self.sides, side, ranges, bytes_max).await
+    }
+
+    async fn hides_records(&self, side: Side, partition: &Partition) -> Result<bool> {
+        Ok(sides::hides_records(self.sides.client(side), partition).await?)
     }
 
     async fn positions(&self, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>> {
         groups::positions(&self.sides, side, logs).await
     }
 
-    async fn write_positions(&self, to: Side, group: &str, positions: &Positions) -> Result<()> {
+    async fn write_positions(&self, ledger: &Ledger, to: Side, group: &str, positions: &Positions) -> Result<()> {
         if to == Side::Flotilla && !self.configured.lock().contains(group) {
             groups::copy_configs(&self.sides, group).await?;
             self.configured.lock().insert(group.to_owned());
         }
-        groups::write(self.sides.client(to), group, positions).await
+        self.writer(ledger, to).commit(group, positions).await
     }
 
     async fn has_members(&self, side: Side, group: &str) -> Result<bool> {
@@ -113,8 +144,8 @@ impl Source for Kafka {
         back::copy(&self.sides, ledger, partitions).await
     }
 
-    fn expected_end(&self, ledger: &Ledger, moved: &Moved) -> Result<i64> {
-        Ok(transfer::Checkpoint::load(ledger, moved)?.pairs.last().source)
+    async fn first_late_offset(&self, ledger: &Ledger, moved: &Moved, end: i64) -> Result<Option<i64>, Fault> {
+        back::first_late_offset(&self.sides.source, ledger, moved, end).await
     }
 
     fn forget(&self, log: &str) {
@@ -125,7 +156,11 @@ impl Source for Kafka {
         self.translator.translate(&self.sides, ledger, to, moved, offset).await
     }
 
+    async fn late_ranges(&self, ledger: &Ledger, to: Side, moved: &Moved) -> Result<Vec<Range<i64>>> {
+        back::late_ranges(self.writer(ledger, to), moved).await
+    }
+
     async fn append_late(&self, ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64> {
-        back::append_late(&self.sides, ledger, to, moved).await
+        back::append_late(self.writer(ledger, to), moved).await
     }
 }

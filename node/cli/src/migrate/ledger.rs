@@ -10,14 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use model::ids::TopicId;
 use model::mirror::MirrorChange;
 use node_admin::views::Cluster;
+use node_core::groups::ConsumerGroup;
 pub use node_core::migrations::Side as Stage;
 use node_core::migrations::{
     Migration, MigrationAction, MigrationList, MigrationRequest, NoteChange, PartitionStep, ProgressRequest, RunReport,
     StepResult, encode_steps,
 };
 use node_core::mirrors::MirrorStep;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -26,6 +29,7 @@ use super::notes::{self, Partition, Stop, StopCause};
 use crate::http::{self, Response, Unreachable};
 
 const ROUTE: &str = "/v1/migrations";
+const TOPICS_ROUTE: &str = "/v1/topics";
 /// Long enough for an election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 pub const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -44,6 +48,32 @@ pub enum Fence {
     Epoch(u64),
     /// The value of the note [`notes::CLAIM`].
     Claim(String),
+}
+
+/// The topics that Flotilla has. A topic that is deleted and created again gets another id.
+#[derive(Deserialize)]
+pub struct Topics(Vec<ListedTopic>);
+
+#[derive(Deserialize)]
+struct ListedTopic {
+    name: String,
+    id: String,
+}
+
+impl Topics {
+    pub fn id(&self, name: &str) -> Option<TopicId> {
+        let index = self.0.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok()?;
+        self.0[index].id.parse().ok()
+    }
+
+    /// Why the topic of this name is not the one with this id, or `None` if it is.
+    pub fn loss(&self, name: &str, id: TopicId) -> Option<&'static str> {
+        match self.id(name) {
+            None => Some("it was deleted in Flotilla"),
+            Some(current) if current != id => Some("it was deleted in Flotilla and created again"),
+            Some(_) => None,
+        }
+    }
 }
 
 pub struct Ledger {
@@ -68,6 +98,10 @@ pub async fn list(admin: &str) -> Result<MigrationList> {
         }
         sleep(RETRY_DELAY).await;
     }
+}
+
+pub async fn topics(admin: &str) -> Result<Topics> {
+    http::bulk(admin, TOPICS_ROUTE, None).await?.json()
 }
 
 impl Ledger {
@@ -107,6 +141,14 @@ impl Ledger {
         notes::get(&self.record(), key)
     }
 
+    pub async fn topics(&self) -> Result<Topics> {
+        self.call(async |node| http::bulk(node, TOPICS_ROUTE, None).await).await
+    }
+
+    pub async fn groups(&self) -> Result<Vec<ConsumerGroup>> {
+        self.call(async |node| http::bulk(node, "/v1/groups", None).await).await
+    }
+
     pub async fn refresh(&self) -> Result<()> {
         let _turn = self.turn.lock().await;
         let began = Cell::new(Instant::now());
@@ -141,6 +183,13 @@ impl Ledger {
 
     pub async fn save(&self, notes: Vec<NoteChange>) -> Result<()> {
         if notes.is_empty() { Ok(()) } else { self.report(notes, None).await }
+    }
+
+    /// Omits the notes that already have their value.
+    pub async fn save_changed(&self, mut notes: Vec<NoteChange>) -> Result<()> {
+        let record = self.record();
+        notes.retain(|change| record.note(&change.key) != change.value.as_deref());
+        self.save(notes).await
     }
 
     pub async fn report(&self, mut notes: Vec<NoteChange>, report: Option<RunReport>) -> Result<()> {

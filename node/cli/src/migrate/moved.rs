@@ -37,11 +37,12 @@ async fn watch<S: Source>(session: &Session<'_, S>, moved: &[Moved]) -> Result<(
     let partitions: Vec<Partition> = moved.iter().map(|moved| moved.partition.clone()).collect();
     let mut found = session.source.bounds(Side::Source, &partitions).await;
     for (partition, moved) in partitions.iter().zip(moved) {
-        let offset = session.source.expected_end(session.ledger, moved)?;
-        match found.remove(partition) {
-            Some(Ok(bounds)) if bounds.end > offset => session.handle(partition, Fault::Diverged { offset }).await?,
-            Some(Err(fault)) => session.handle(partition, fault).await?,
-            _ => {}
+        let Some(bounds) = found.remove(partition) else { continue };
+        let late = async { session.source.first_late_offset(session.ledger, moved, bounds?.end).await };
+        match Box::pin(late).await {
+            Ok(None) => {}
+            Ok(Some(offset)) => session.handle(partition, Fault::Diverged { offset }).await?,
+            Err(fault) => session.handle(partition, fault).await?,
         }
     }
     Ok(())

@@ -30,12 +30,13 @@ use wire::kafka::batch::Batch;
 use super::args::is_selected;
 use super::source::{Bounds, Chunk, Fault, Log, Moved, Outcomes, Partition, Position, Positions, Side, Source};
 use super::{Context, Verb, ledger::Ledger};
-use api::{NO_STREAM, Stream, optional};
+use api::{Listing, Stream};
 pub use assess::assess;
 use client::Client;
 
 /// NATS lists each deleted sequence. An old key in a busy bucket can be followed by billions of them.
 const LISTED_DELETIONS_MAX: u64 = 100_000;
+const READ_ONLY: &str = "a NATS source is never changed";
 
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     let mut login = crate::credentials::for_clients();
@@ -43,11 +44,16 @@ pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
         let (name, password) = login.user.unwrap_or_else(|| (String::new(), Secret::new("")));
         login.user = Some((format!("{}:{name}", context.vhost), password));
     }
-    let mut flotilla = Client::new(context.target_addresses().await?, login);
-    flotilla.side = Side::Flotilla;
-    let source = Client::new(context.source.addresses.clone(), context.source.credentials.clone());
+    let flotilla = Client::new(Side::Flotilla, context.target_addresses().await?, login);
+    let source = source_client(context);
     let nats = Nats { context, source, flotilla, rules: Mutex::default(), in_use: Mutex::default() };
     Box::pin(super::drive(&nats, context, verb)).await
+}
+
+fn source_client(Context { source, .. }: &Context) -> Client {
+    let mut client = Client::new(Side::Source, source.addresses.clone(), source.credentials.clone());
+    client.creds.clone_from(&source.nats_creds);
+    client
 }
 
 struct Nats<'a> {
@@ -100,22 +106,23 @@ impl Source for Nats<'_> {
     }
 
     fn interruptions(&self) -> u64 {
-        *self.source.failures.lock() as u64
+        self.source.connects()
     }
 
     async fn logs(&self, side: Side, only: &[String]) -> Result<Vec<Log>> {
-        let streams = self.client(side).streams().await?;
+        let Listing { online: streams, offline } = self.client(side).streams().await?;
         let names: BTreeSet<_> = streams.iter().map(Stream::name).collect();
         self.rules.lock().retain(|(owner, name), _| *owner != side || names.contains(name.as_str()));
         streams.iter().for_each(|stream| self.remember_rules(side, stream));
-        let logs = streams.iter().filter(|stream| is_selected(only, stream.name())).map(|stream| Log {
+        let logs = streams.iter().map(|stream| Log {
             name: stream.name().to_owned(),
             identity: stream.created.clone(),
             partitions: 1,
             is_sparse: true,
             tombstone_retention: None,
         });
-        Ok(logs.collect())
+        let offline = offline.into_iter().map(|name| Log { name, ..Log::default() });
+        Ok(logs.chain(offline).filter(|log| is_selected(only, &log.name)).collect())
     }
 
     /// nats-server can report another creation time after a restart, if the stream was updated since the previous one.
@@ -132,13 +139,15 @@ impl Source for Nats<'_> {
         topic_name(&self.context.vhost, log)
     }
 
-    async fn define(&self, to: Side, log: &Log) -> Result<()> {
-        ensure!(to == Side::Flotilla, "a NATS source is never changed");
-        let original = self.source.stream(&log.name).await?;
-        match optional(self.flotilla.stream(&log.name).await, NO_STREAM)? {
-            Some(mirror) => self.update(&original, &mirror, mirror.config["sealed"] == true).await,
-            None => self.flotilla.create_stream(&original).await.map(drop),
-        }
+    async fn create(&self, _ledger: &Ledger, to: Side, log: &Log) -> Result<()> {
+        ensure!(to == Side::Flotilla, READ_ONLY);
+        self.flotilla.create_stream(&self.source.stream(&log.name).await?).await.map(drop)
+    }
+
+    async fn configure(&self, _ledger: &Ledger, to: Side, log: &Log) -> Result<()> {
+        ensure!(to == Side::Flotilla, READ_ONLY);
+        let mirror = self.flotilla.stream(&log.name).await?;
+        self.update(&self.source.stream(&log.name).await?, &mirror, mirror.config["sealed"] == true).await
     }
 
     async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds> {
@@ -222,7 +231,7 @@ impl Source for Nats<'_> {
         Ok(groups)
     }
 
-    async fn write_positions(&self, _to: Side, group: &str, _positions: &Positions) -> Result<()> {
+    async fn write_positions(&self, _ledger: &Ledger, _to: Side, group: &str, _positions: &Positions) -> Result<()> {
         anyhow::bail!("the consumer {group} moves only with its stream")
     }
 
@@ -234,8 +243,13 @@ impl Source for Nats<'_> {
         Box::pin(self.prepare(&log.name)).await
     }
 
-    async fn append_late(&self, _ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64> {
-        ensure!(to == Side::Flotilla, "messages cannot be copied back to NATS");
-        Box::pin(self.publish_late(&moved.partition.log, moved.cutover_end)).await
+    async fn late_ranges(&self, _ledger: &Ledger, to: Side, moved: &Moved) -> Result<Vec<Range<i64>>> {
+        ensure!(to == Side::Flotilla, READ_ONLY);
+        Ok(Vec::from_iter(Some(self.late_range(moved).await?).filter(|late| !late.is_empty())))
+    }
+
+    async fn append_late(&self, ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64> {
+        ensure!(to == Side::Flotilla, READ_ONLY);
+        Box::pin(self.publish_late(ledger, moved)).await
     }
 }

@@ -15,6 +15,12 @@ pub const CLAIM_RENEWED_MS: &str = "claim_renewed_ms";
 pub const YIELDED: &str = "yielded";
 /// The known lags, by log.
 pub const LAGS: &str = "lags";
+/// A [`GroupLags`].
+pub const GROUP_LAGS: &str = "group_lags";
+/// Whether `run --append-only` is in force.
+pub const APPEND_ONLY: &str = "append_only";
+/// The warning that the source is only a part of a Redis Cluster.
+pub const OMITTED: &str = "omitted";
 /// Why `run` does not copy a log, by log. Unlike a [`Stop`], such a reason can be temporary.
 pub const STOPPED: &str = "stopped";
 /// The logs that Flotilla had at the first cutover. Any later log is also created at the source.
@@ -120,7 +126,7 @@ impl StopCause {
             }
             Self::Diverged => format!(
                 "Choose a side: `flotilla migrate cutover --topic {log} --late` keeps Flotilla, and `rollback --late` \
-                 keeps a Kafka source"
+                 keeps a Kafka source. With --dry-run, either only prints what it would append"
             ),
         }
     }
@@ -128,6 +134,10 @@ impl StopCause {
 
 /// By partition, the positions of a group on its passive side before and after the migration's last write.
 pub type Written = BTreeMap<i32, [i64; 2]>;
+
+/// For each active side whose groups were read recently, the number of offsets by which the copy of a group's positions
+/// is behind. A lag of 0 is omitted, and `None` is unknown.
+pub type GroupLags = BTreeMap<Side, BTreeMap<String, Option<u64>>>;
 
 pub fn entry_key(log: &str) -> String {
     format!("log/{log}/entry")
@@ -146,7 +156,7 @@ pub fn checkpoint_key(partition: &Partition) -> String {
     format!("log/{}/checkpoint/{}", partition.log, partition.index)
 }
 
-/// Without a copy back, the source's end at the last `cutover --late`.
+/// Without a copy back, the offset at the source up to which `cutover --late` has appended.
 pub fn late_key(partition: &Partition) -> String {
     format!("log/{}/late/{}", partition.log, partition.index)
 }
@@ -162,6 +172,10 @@ pub fn conflict_key(group: &str) -> String {
 /// Whether the group has moved with `--no-rollback`.
 pub fn one_way_key(group: &str) -> String {
     format!("one_way/{group}")
+}
+
+pub fn is_one_way(record: &Migration, group: &str) -> bool {
+    get(record, &one_way_key(group)) == Some(true)
 }
 
 pub fn log_of(key: &str) -> Option<&str> {

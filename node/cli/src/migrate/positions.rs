@@ -14,10 +14,13 @@ use tokio::time::{Instant, sleep};
 use super::ledger::{Ledger, Stage};
 use super::notes::{self, Written};
 use super::plan::all_bounds;
-use super::session::{POLL_INTERVAL, Session};
-use super::source::{Partition, Position, Positions, Side, Source};
+use super::session::Session;
+use super::source::{Bounds, Partition, Position, Positions, Side, Source};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// Most transactions end sooner, so waiting for them is cheaper than looking behind them.
+const TRANSACTION_DELAY: Duration = Duration::from_secs(5);
 
 pub type Groups = BTreeMap<String, Positions>;
 
@@ -41,42 +44,116 @@ impl Update {
     }
 }
 
-/// `surveyed_at` is the last time at which the plan had all logs.
+/// Positions that wait until the output of the work that they mark as done is copied. Any log can hold that output.
+struct Waiting {
+    groups: Groups,
+    read_at: Instant,
+    /// The bounds, just after the positions were read, of the partitions whose copy has yet to reach them.
+    goals: Vec<(Partition, Bounds)>,
+}
+
+struct PositionCopy<'a, S> {
+    session: &'a Session<'a, S>,
+    from: Side,
+    /// The last time at which the plan had all logs.
+    surveyed_at: &'a Cell<Instant>,
+    waiting: Option<Waiting>,
+    /// The positions that were last copied, with the offsets of the active side.
+    copied: Groups,
+}
+
 pub async fn run<S: Source>(session: &Session<'_, S>, from: Side, surveyed_at: &Cell<Instant>) -> Result<()> {
+    let mut copy = PositionCopy { session, from, surveyed_at, waiting: None, copied: Groups::new() };
     loop {
-        if let Err(error) = Box::pin(copy(session, from, surveyed_at)).await {
+        let began = Instant::now();
+        let groups = Box::pin(copy.read_active()).await;
+        // Reading thousands of groups must not keep the brokers busy.
+        let pause = (began.elapsed() * 4).clamp(INTERVAL, INTERVAL_MAX);
+        if let Err(error) = Box::pin(async { copy.advance(groups?).await }).await {
             session.board.wait_for(error.context(format!("positions are not copied to {}", from.other().in_words())));
         }
-        sleep(INTERVAL).await;
+        sleep(pause).await;
     }
 }
 
-async fn copy<S: Source>(session: &Session<'_, S>, from: Side, surveyed_at: &Cell<Instant>) -> Result<()> {
-    let Session { source, ledger, board, plan, .. } = session;
-    let record = ledger.record();
-    if !S::HAS_WAY_BACK || record.note(notes::CLAIM).is_some() || (from == Side::Flotilla && record.groups.is_empty()) {
-        return Ok(());
-    }
-    let mut groups = read(session, from).await?;
-    groups.retain(|group, _| {
-        Side::active_in(record.group_side(group)) == from && ledger.note(&notes::one_way_key(group)) != Some(true)
-    });
-    if groups.is_empty() {
-        return Ok(());
+impl<S: Source> PositionCopy<'_, S> {
+    /// Reads the groups whose positions are copied from this side, and publishes their lags.
+    async fn read_active(&self) -> Result<Groups> {
+        let Self { session, from, .. } = *self;
+        let record = session.ledger.record();
+        let is_claimed = record.note(notes::CLAIM).is_some();
+        if !S::HAS_WAY_BACK || is_claimed || (from == Side::Flotilla && record.groups.is_empty()) {
+            return Ok(Groups::new());
+        }
+        let forget_lags = |_: &_| drop(session.board.group_lags.borrow_mut().remove(&from));
+        let mut groups = read(session, from).await.inspect_err(forget_lags)?;
+        groups
+            .retain(|group, _| Side::active_in(record.group_side(group)) == from && !notes::is_one_way(&record, group));
+
+        let lag = |group: &str, positions: &Positions| {
+            let copied = self.copied.get(group)?;
+            positions.iter().map(|(partition, at)| Some(at.offset.abs_diff(copied.get(partition)?.offset))).sum()
+        };
+        let lags = groups.iter().map(|(group, positions)| (group.clone(), lag(group, positions)));
+        session.board.group_lags.borrow_mut().insert(from, lags.filter(|(_, lag)| *lag != Some(0)).collect());
+        Ok(groups)
     }
 
-    // Any log can hold the output of the work that these positions mark as done, even a log that is new.
-    let read_at = Instant::now();
-    if let Some((log, _)) = plan.behind.iter().find(|(_, side)| **side == from) {
-        bail!("the copy of {log} has stopped");
-    }
-    let partitions = plan.partitions(|planned| planned.is_copied_from(from));
-    for (partition, bounds) in partitions.iter().zip(all_bounds(*source, from, &partitions).await?) {
-        while surveyed_at.get() < read_at || board.progress(partition).is_none_or(|it| it.copied < bounds.end) {
-            sleep(POLL_INTERVAL).await;
+    /// Writes the waiting positions if their time has come, and lets `groups` wait next.
+    async fn advance(&mut self, groups: Groups) -> Result<()> {
+        let Self { session, from, .. } = *self;
+        let read_at = Instant::now();
+        if groups.is_empty() {
+            self.waiting = None;
+            return Ok(());
         }
+        if let Some((log, _)) = session.plan.behind.iter().find(|(_, side)| **side == from) {
+            bail!("the copy of {log} has stopped");
+        }
+
+        let mut outcome = Ok(());
+        if let Some(waiting) = &mut self.waiting {
+            if self.surveyed_at.get() < waiting.read_at || !waiting.is_output_copied(session, from).await? {
+                return Ok(());
+            }
+            let mut ready = std::mem::take(&mut waiting.groups);
+            self.waiting = None;
+            let updates = prepare(session, from.other(), &ready).await?;
+            outcome = write(session, from.other(), &updates).await;
+            if outcome.is_ok() {
+                ready.retain(|group, _| updates[group].conflict.is_none() && updates[group].ahead.is_none());
+                self.copied = ready;
+            }
+        }
+
+        let partitions = session.plan.partitions(|planned| planned.is_copied_from(from));
+        let bounds = all_bounds(session.source, from, &partitions).await?;
+        self.waiting = Some(Waiting { groups, read_at, goals: partitions.into_iter().zip(bounds).collect() });
+        outcome
     }
-    write(session, from.other(), &prepare(session, from.other(), &groups).await?).await
+}
+
+impl Waiting {
+    async fn is_output_copied<S: Source>(&mut self, session: &Session<'_, S>, side: Side) -> Result<bool> {
+        let copied = |partition: &Partition| session.board.progress(partition).map(|progress| progress.copied);
+        self.goals.retain(|(partition, bounds)| copied(partition) < Some(bounds.end));
+
+        // The records of a transaction that is still open are not the output of work that is done.
+        for (partition, Bounds { stable_end, .. }) in &self.goals {
+            if self.read_at.elapsed() < TRANSACTION_DELAY || copied(partition) != Some(*stable_end) {
+                return Ok(false);
+            }
+            let bounds = all_bounds(session.source, side, std::slice::from_ref(partition)).await?[0];
+            if bounds.stable_end != *stable_end {
+                return Ok(false);
+            }
+            ensure!(
+                !session.source.hides_records(side, partition).await?,
+                "an open transaction at offset {stable_end} of {partition} hides committed records: let it end"
+            );
+        }
+        Ok(true)
+    }
 }
 
 /// Deletes the notes of groups that neither side has any longer, so that short-lived groups do not fill the record.
@@ -176,16 +253,14 @@ pub async fn write<S: Source>(session: &Session<'_, S>, to: Side, updates: &BTre
             changes.extend(written_notes(group, &update.current, &update.wanted));
         }
     }
-    let record = session.ledger.record();
-    changes.retain(|change| record.note(&change.key) != change.value.as_deref());
-    session.ledger.save(changes).await?;
+    session.ledger.save_changed(changes).await?;
 
     let mut outcome = Ok(());
     for (group, update) in updates.iter().filter(|(_, update)| update.conflict.is_none()) {
         let positions = update.changes();
         let attempt = async {
             ensure!(!session.source.has_members(to, group).await?, "it has members in {}", to.in_words());
-            session.source.write_positions(to, group, &positions).await
+            session.source.write_positions(session.ledger, to, group, &positions).await
         };
         if !positions.is_empty() {
             outcome = outcome.and(attempt.await.with_context(|| format!("group {group}")));

@@ -7,9 +7,14 @@
 
 mod assess;
 mod client;
+mod identify;
+mod late;
+mod primaries;
 mod read;
 mod record;
 mod replies;
+mod server;
+mod step;
 mod streams;
 mod strings;
 mod switch;
@@ -18,20 +23,20 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use model::controller::topology::DEFAULT_VHOST;
 use node_core::migrations::{Migration, RunReport};
 
-use self::client::{Client, Command, retry};
-use self::record::{STREAM, STRINGS, StreamNote, StringsNote};
-use self::replies::ValueExt;
-use self::streams::{BothWritten, StreamCopy};
+use self::client::Client;
+use self::record::{ATTEMPT, STREAM, STRINGS, StreamNote, StringsNote};
+use self::server::retry;
+use self::streams::StreamCopy;
 use self::switch::Switch;
-use super::Context;
 use super::args::{Move, Run, Verb, is_selected};
 use super::assess::Report;
-use super::ledger::Ledger;
+use super::ledger::{self, Ledger, Topics};
 use super::source::Side;
+use super::{Context, notes, unknown_source, way_back};
 use crate::{credentials, output};
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,13 +47,12 @@ type Results = BTreeMap<String, String>;
 pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
     ensure!(context.vhost == DEFAULT_VHOST, "Redis clients use only the virtual host '/': omit --vhost");
     match verb {
-        Verb::Run(run) => register(context, run).await?,
-        Verb::Verify(logs) => verify(context, &logs.topics).await?,
-        Verb::Cutover(cutover) => switch(context, &cutover.set, Side::Flotilla, !cutover.no_rollback).await?,
-        Verb::Rollback(set) => switch(context, set, Side::Source, false).await?,
+        Verb::Run(run) => Box::pin(register(context, run)).await,
+        Verb::Verify(logs) => Box::pin(verify(context, &logs.topics)).await,
+        Verb::Cutover(cutover) => Box::pin(switch(context, &cutover.set, Side::Flotilla, !cutover.no_rollback)).await,
+        Verb::Rollback(set) => Box::pin(switch(context, set, Side::Source, false)).await,
         _ => bail!("this command does not use the source"),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
@@ -62,6 +66,17 @@ pub fn sides(migration: &Migration) -> Result<Vec<(String, Side)>> {
     Ok(streams.chain(strings.map(|(pattern, note)| (format!("strings {pattern}"), note.side))).collect())
 }
 
+/// The streams whose first cutover was interrupted.
+pub fn partial_copies(migration: &Migration) -> impl Iterator<Item = &str> {
+    let attempted = migration.notes.keys().filter_map(|key| key.strip_prefix(ATTEMPT));
+    attempted.filter(|key| migration.note(&format!("{STREAM}{key}")).is_none())
+}
+
+/// Why Flotilla no longer has a stream that has moved there.
+pub fn loss(migration: &Migration, topics: &Topics, key: &str) -> Option<&'static str> {
+    notes::get::<StreamNote>(migration, &format!("{STREAM}{key}"))?.loss(topics, key)
+}
+
 fn source(context: &Context) -> Client {
     let mut client = Client::new(Side::Source, context.source.addresses.clone(), context.source.credentials.clone());
     client.database.clone_from(&context.source.path);
@@ -70,56 +85,133 @@ fn source(context: &Context) -> Client {
 }
 
 async fn target(context: &Context) -> Result<Client> {
-    let mut client = Client::new(Side::Flotilla, context.target_addresses().await?, credentials::for_clients());
-    let info = client.call(Command::new("INFO")).await?.bytes()?;
-    ensure!(String::from_utf8_lossy(&info).contains("flotilla_version"), "the target is not Flotilla: check --target");
-    Ok(client)
+    Ok(Client::new(Side::Flotilla, context.target_addresses().await?, credentials::for_clients()))
 }
 
-async fn register(context: &Context, run: &Run) -> Result<()> {
-    let keys = source(context).keys("*", "stream").await?;
-    target(context).await?;
-    super::start(context, String::new(), &run.only).await?;
+/// Both sides, and the migration that has the data of this Redis.
+struct Sides {
+    redis: Client,
+    flotilla: Client,
+    known: Option<Migration>,
+    omitted: Option<String>,
+}
+
+impl Sides {
+    async fn connect(context: &Context, timeout: Duration) -> Result<Self> {
+        let mut redis = source(context);
+        let omitted = retry(timeout, async || Ok(redis.primaries().await?.omitted.clone())).await?;
+        omitted.iter().for_each(output::warn);
+        let mut flotilla = target(context).await?;
+        retry(timeout, async || flotilla.primaries().await.map(drop)).await?;
+
+        let evidence = async |record: &Migration| {
+            let ledger = Ledger::new(&context.admin, &record.name).await?;
+            let (mut redis, mut flotilla) = (source(context), target(context).await?);
+            retry(timeout, async || identify::gather(&mut redis, &mut flotilla, &ledger, record).await).await
+        };
+        let known = super::find(context, async |record| Ok(Box::pin(evidence(record)).await?.has_same_stream)).await?;
+        let url = &context.source.url;
+        if let Some(record) = known.as_ref().filter(|record| record.source.url != *url) {
+            let refusal = format!("the migration from {} cannot continue at {url}", record.source.url);
+            let is_whole = record.source.url.contains(',') && record.note(notes::OMITTED).is_none();
+            ensure!(omitted.is_none() || !is_whole, "{refusal}, which is only one primary: name several nodes");
+            if let Some(key) = Box::pin(evidence(record)).await?.other_stream {
+                bail!("{refusal}, where the stream {key} has other or older entries: check the address, or rename it");
+            }
+        }
+        if let Some(record) = &known {
+            retry(timeout, async || identify::warn_of_missing(&mut redis, record).await).await?;
+        }
+        Ok(Self { redis, flotilla, known, omitted })
+    }
+
+    async fn start(&self, context: &Context, run: Option<&Run>) -> Result<Ledger> {
+        let ledger = super::start(context, self.known.clone(), String::new(), run).await?;
+        let omitted = self.omitted.as_ref().map(|omitted| notes::set(notes::OMITTED, omitted));
+        ledger.save_changed(vec![omitted.unwrap_or_else(|| notes::unset(notes::OMITTED))]).await?;
+        Ok(ledger)
+    }
+
+    /// For a command that moves nothing, and so must not fence one that does.
+    async fn observe(&self, context: &Context) -> Result<Ledger> {
+        let name = &self.known.as_ref().with_context(|| unknown_source(context))?.name;
+        let ledger = Ledger::new(&context.admin, name).await?;
+        ledger.refresh().await?;
+        Ok(ledger)
+    }
+}
+
+/// The cluster's migrations from other Redis servers.
+async fn others(context: &Context, known: Option<&Migration>) -> Result<Vec<Migration>> {
+    let mut others = ledger::list(&context.admin).await?.migrations;
+    others.retain(|other| other.source.url.starts_with("redis") && known.is_none_or(|known| known.name != other.name));
+    Ok(others)
+}
+
+async fn register(context: &Context, run: &Run) -> Result<ExitCode> {
+    let mut sides = Sides::connect(context, Duration::ZERO).await?;
+    let keys = sides.redis.keys("*", "stream").await?;
+    if sides.known.is_none() {
+        for other in others(context, None).await? {
+            output::note(format!("This migration is separate from the one from {}.", other.source.url));
+        }
+    }
+    sides.start(context, Some(run)).await?;
     let count = keys.iter().filter(|key| is_selected(&run.only, &String::from_utf8_lossy(key))).count();
     output::note(format!(
         "Found {}. Redis is copied at the cutover: stop an application, then run `flotilla migrate cutover`.",
         output::counted(count as u64, "stream")
     ));
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
-async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) -> Result<()> {
+async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) -> Result<ExitCode> {
     ensure!(set.groups.is_empty(), "a Redis stream moves with all its groups: omit --group");
     ensure!(!set.topics.is_empty() || !set.strings.is_empty(), "name what moves with --stream or --strings");
-    let ledger = super::start(context, String::new(), &[]).await?;
-    let flotilla = retry(set.timeout, async || target(context).await).await?;
+    let sides = Sides::connect(context, set.timeout).await?;
+    let others = others(context, sides.known.as_ref()).await?;
+    // A first cutover can register its source, unless that may be another source at a new address.
+    let has_same_database =
+        |other: &Migration| other.source.url.splitn(4, '/').nth(3).unwrap_or("") == context.source.path;
+    let may_register = to == Side::Flotilla && !others.iter().any(has_same_database);
+    ensure!(sides.known.is_some() || may_register, unknown_source(context));
+
+    let ledger = &if set.dry_run { sides.observe(context).await? } else { sides.start(context, None).await? };
     let (origin, destination) = match to {
-        Side::Flotilla => (source(context), flotilla),
-        Side::Source => (flotilla, source(context)),
+        Side::Flotilla => (sides.redis, sides.flotilla),
+        Side::Source => (sides.flotilla, sides.redis),
     };
     let active = destination.name;
-    let results = Box::pin(Switch { origin, destination, set, ledger: &ledger }.run(checks_way_back)).await?;
-    print(context, &results)?;
+    let switch = Switch { origin, destination, set, ledger, others };
+    if set.dry_run {
+        return super::late::print(&Box::pin(switch.find_late()).await?, to, context.format);
+    }
+    print(context, &Box::pin(switch.run(checks_way_back)).await?)?;
+    if to == Side::Source {
+        way_back::left_out(&ledger.record()).into_iter().for_each(output::warn);
+    }
     output::note(format!("Start the application with the address of {active}."));
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
-async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
-    let migration = super::choose(&context.admin, Some(&context.source.url)).await?;
+async fn verify(context: &Context, patterns: &[String]) -> Result<ExitCode> {
+    let sides = Sides::connect(context, VERIFY_TIMEOUT).await?;
+    let ledger = &sides.observe(context).await?;
+    let migration = ledger.record();
     let mut streams = record::notes::<StreamNote>(&migration, STREAM)?;
     streams.retain(|key, _| is_selected(patterns, key));
     ensure!(!streams.is_empty(), "there is nothing to verify: a Redis stream is copied at its cutover");
 
-    let mut redis = source(context);
-    let mut flotilla = target(context).await?;
+    let Sides { mut redis, mut flotilla, .. } = sides;
+    let topics = ledger.topics().await?;
     let mut results = Results::new();
     let mut found = Vec::new();
     for (key, note) in &streams {
         let mut copy = match note.side {
-            Side::Source => StreamCopy { origin: &mut redis, destination: &mut flotilla, key },
-            Side::Flotilla => StreamCopy { origin: &mut flotilla, destination: &mut redis, key },
+            Side::Source => StreamCopy { origin: &mut redis, destination: &mut flotilla, key, ledger },
+            Side::Flotilla => StreamCopy { origin: &mut flotilla, destination: &mut redis, key, ledger },
         };
-        let result = retry(VERIFY_TIMEOUT, async || verify_stream(&mut copy, *note).await).await;
+        let result = retry(VERIFY_TIMEOUT, async || identify::verify(&mut copy, note, &topics).await).await;
         if let Err(error) = &result {
             found.push(format!("stream {key}: {error:#}"));
         }
@@ -130,26 +222,10 @@ async fn verify(context: &Context, patterns: &[String]) -> Result<()> {
     let mut report = report_without(&migration, &results);
     report.problems.extend_from_slice(&found);
     if report.problems != migration.report.problems {
-        Ledger::new(&context.admin, &migration.name).await?.report(Vec::new(), Some(report)).await?;
+        ledger.report(Vec::new(), Some(report)).await?;
     }
     ensure!(found.is_empty(), "{} failed the verification", output::counted(found.len() as u64, "stream"));
-    Ok(())
-}
-
-/// The origin is the active side, whose clients may have added and deleted entries since the copy.
-async fn verify_stream(copy: &mut StreamCopy<'_>, note: StreamNote) -> Result<String> {
-    let copied = note.copied(note.side.other());
-    let last = read::describe(copy.destination, copy.key).await?.unwrap_or_default().last;
-    let difference = copy.compare().await?;
-    // Entries that were appended late have other ids.
-    if let Some(id) = difference.changed.iter().find(|id| **id <= copied.min(note.copied(note.side))) {
-        bail!("the entry {id} differs between Redis and Flotilla");
-    }
-    let active = read::describe(copy.origin, copy.key).await?.unwrap_or_default();
-    if let Some(id) = difference.foreign(active.last, last, copied) {
-        bail!(BothWritten { side: copy.destination.name, id });
-    }
-    Ok(format!("equal entries {}, deleted in {} {}", difference.equal, copy.origin.name, difference.surplus.len()))
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The report that health shows, without the problems of the objects in `results`.

@@ -2,6 +2,7 @@
 //! Invariant: a lag is known only if it is known for every partition that it covers.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use indicatif::HumanDuration;
@@ -15,8 +16,9 @@ use super::session::Board;
 use crate::output;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// The remaining time follows from how much the lag has shrunk over this many reports.
-const SAMPLES: usize = 30;
+/// The remaining time follows from how much the lag has shrunk over these many reports, one for each second. The lag
+/// shrinks in bursts, so an estimate from only a few reports would swing.
+const SAMPLES: RangeInclusive<usize> = 10..=300;
 /// An election should not raise a health finding.
 const OBSTACLE_DELAY: Duration = Duration::from_secs(10);
 
@@ -71,18 +73,23 @@ impl Reporter {
         }
 
         let mut changes = vec![notes::set(notes::LAGS, &lags), notes::set(notes::STOPPED, &stopped)];
+        changes.push(notes::set(notes::GROUP_LAGS, &*board.group_lags.borrow()));
         changes.retain(|change| record.note(&change.key) != change.value.as_deref());
         (changes, report)
     }
 
     fn remaining_seconds(&mut self, lag: Option<u64>) -> Option<u64> {
         let lag = lag?;
-        self.lags.truncate(SAMPLES);
+        // The samples before a new backlog say nothing about it.
+        if lag == 0 || self.lags.back().is_some_and(|(_, oldest)| lag > *oldest) {
+            self.lags.clear();
+        }
         self.lags.push_front((Instant::now(), lag));
-        let &(at, highest) = self.lags.iter().max_by_key(|(_, lag)| lag)?;
-        match highest - lag {
+        self.lags.truncate(*SAMPLES.end());
+        let &(at, oldest) = self.lags.back()?;
+        match oldest.saturating_sub(lag) {
             _ if lag == 0 => Some(0),
-            0 => None,
+            shrunk if shrunk == 0 || !SAMPLES.contains(&self.lags.len()) => None,
             shrunk => Some((at.elapsed().as_secs_f64() * lag as f64 / shrunk as f64).ceil() as u64),
         }
     }
@@ -119,5 +126,25 @@ pub fn lag_in_words(lag: Option<u64>, remaining_seconds: Option<u64>) -> String 
         (None, _) => "lag unknown".to_owned(),
         (Some(lag), None | Some(0)) => format!("lag {lag}"),
         (Some(lag), Some(left)) => format!("lag {lag}, about {} left", HumanDuration(Duration::from_secs(left))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_estimate_is_steady_although_the_lag_shrinks_in_bursts() {
+        let mut reporter = Reporter::default();
+        for second in 0..200_u64 {
+            let estimate = reporter.remaining_seconds(Some(4_000 - second / 20 * 200));
+            if second >= 60 {
+                let actual = 400 - second;
+                assert!((actual..actual * 3 / 2).contains(&estimate.unwrap()), "{estimate:?} at {second} s");
+            }
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        assert_eq!(reporter.remaining_seconds(Some(9_000)), None);
+        assert_eq!(reporter.remaining_seconds(Some(0)), Some(0));
     }
 }

@@ -11,7 +11,7 @@ use node_core::mirrors::{MirrorStatus, MirrorStep};
 use tokio::time::{Instant, sleep_until};
 
 use super::ledger::Ledger;
-use super::notes::{self, StopCause};
+use super::notes::{self, GroupLags, StopCause};
 use super::plan::Plan;
 use super::source::{Chunk, Fault, Moved, Outcomes, Partition, Side, Source};
 
@@ -37,6 +37,7 @@ pub struct Progress {
 #[derive(Default)]
 pub struct Board {
     progress: RefCell<BTreeMap<Partition, Progress>>,
+    pub group_lags: RefCell<GroupLags>,
     obstacle: RefCell<Option<(Instant, String)>>,
     pub copied_bytes: Cell<u64>,
     /// When `--rate` allows the next read.
@@ -57,6 +58,7 @@ impl Board {
 
     pub fn clear(&self) {
         self.progress.take();
+        self.group_lags.take();
     }
 
     /// Records a failure that is retried.
@@ -120,9 +122,11 @@ impl<S: Source> Session<'_, S> {
 
     /// Returns an error if the fault has stopped the log.
     pub async fn handle(&self, partition: &Partition, fault: Fault) -> Result<()> {
-        self.board.publish(partition, None);
+        if !matches!(fault, Fault::Throttled(_)) {
+            self.board.publish(partition, None);
+        }
         let cause = match fault {
-            Fault::Retry(_) => {
+            Fault::Retry(_) | Fault::Throttled(_) => {
                 self.board.wait_for(format!("{partition}: {fault}"));
                 return Ok(());
             }

@@ -17,12 +17,13 @@ pub use crate::client::Bounds;
 use crate::client::UNPACKED_BYTES_MAX;
 
 /// A topic or a stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
     /// The name at the source.
     pub name: String,
     /// Changes when the log is deleted and created again.
     pub identity: String,
+    /// 0 while the log is offline. The other fields are then unknown.
     pub partitions: i32,
     /// Records can vanish from the middle, by compaction, acknowledgement, TTL or deletion.
     pub is_sparse: bool,
@@ -44,6 +45,9 @@ pub enum Fault {
     /// The loop reads the bounds again, and retries.
     #[error("{0:#}")]
     Retry(#[from] anyhow::Error),
+    /// The loop waits, and keeps what it knows about the partition.
+    #[error("{} throttles the copy, because its user has exceeded a quota", .0.in_words())]
+    Throttled(Side),
     /// The record is damaged, too large or in an old format. The loop stops the log.
     #[error("the record at offset {offset} cannot be copied: {reason}")]
     Record { offset: i64, reason: String },
@@ -102,8 +106,16 @@ pub trait Source {
     /// The name of the topic that stores the log in Flotilla.
     fn topic_name(&self, log: &str) -> String;
 
-    /// Creates the log on side `to`, or updates its partition count and settings from the other side.
-    async fn define(&self, to: Side, log: &Log) -> Result<()>;
+    /// Creates the log on side `to`, with the settings of the other side.
+    async fn create(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()>;
+
+    /// Gives the log on side `to` as many partitions as `log` has.
+    async fn grow(&self, _ledger: &Ledger, _to: Side, log: &Log) -> Result<()> {
+        bail!("{} cannot get more partitions", log.name)
+    }
+
+    /// Gives the log on side `to` the settings of the other side.
+    async fn configure(&self, ledger: &Ledger, to: Side, log: &Log) -> Result<()>;
 
     /// Called several times a second, with all partitions.
     async fn bounds(&self, side: Side, partitions: &[Partition]) -> Outcomes<Bounds>;
@@ -111,6 +123,11 @@ pub trait Source {
     /// Reads from the start of each range, without waiting for new records. It may stop before the end or pass it.
     /// Returns about `bytes_max` in total, and at least one batch. Earlier ranges have priority.
     async fn read(&self, side: Side, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk>;
+
+    /// Whether an open transaction keeps committed records from being read.
+    async fn hides_records(&self, _side: Side, _partition: &Partition) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Adds what a mirror needs to know about a batch besides its bytes.
     fn place(&self, _log: &str, batch: &Batch) -> Result<PlacedBatch, Fault> {
@@ -131,7 +148,7 @@ pub trait Source {
     async fn positions(&self, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>>;
 
     /// Writes the positions, and creates the group if necessary. The loop has checked for ends and conflicts.
-    async fn write_positions(&self, to: Side, group: &str, positions: &Positions) -> Result<()>;
+    async fn write_positions(&self, ledger: &Ledger, to: Side, group: &str, positions: &Positions) -> Result<()>;
 
     async fn has_members(&self, side: Side, group: &str) -> Result<bool>;
 
@@ -151,9 +168,9 @@ pub trait Source {
         Ok(Outcomes::new())
     }
 
-    /// The offset at the source from which records are late, if nothing more is copied back.
-    fn expected_end(&self, _ledger: &Ledger, moved: &Moved) -> Result<i64> {
-        Ok(moved.cutover_end)
+    /// For a partition without a copy back, the first offset below `end` that a client has written at the source.
+    async fn first_late_offset(&self, _ledger: &Ledger, moved: &Moved, end: i64) -> Result<Option<i64>, Fault> {
+        Ok((moved.cutover_end < end).then_some(moved.cutover_end))
     }
 
     /// Drops what is cached about the copy back, because another process may have continued it.
@@ -164,9 +181,19 @@ pub trait Source {
         Ok(offset)
     }
 
-    /// Appends to side `to` all records that only the other side has, and returns their number. Afterwards
-    /// [`Self::copy_back`] continues without a fault. Without a copy back, `cutover_end` is the first late offset.
-    async fn append_late(&self, _ledger: &Ledger, _to: Side, _moved: &Moved) -> Result<u64> {
-        bail!("late records cannot be appended from this source: publish them again")
+    /// The offsets on the other side of the records that [`Self::append_late`] would append. Changes nothing.
+    async fn late_ranges(&self, ledger: &Ledger, to: Side, moved: &Moved) -> Result<Vec<Range<i64>>>;
+
+    /// Appends to side `to` all records that only the other side has, stores its progress, and returns their number.
+    /// Afterwards [`Self::copy_back`] continues without a fault.
+    async fn append_late(&self, ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64>;
+}
+
+/// Adds offsets to a sorted list, in which neighbors are merged.
+pub fn push_range(ranges: &mut Vec<Range<i64>>, range: Range<i64>) {
+    match ranges.last_mut() {
+        _ if range.is_empty() => {}
+        Some(previous) if previous.end == range.start => previous.end = range.end,
+        _ => ranges.push(range),
     }
 }

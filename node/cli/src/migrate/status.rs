@@ -1,4 +1,4 @@
-//! `flotilla migrate status`, from the cluster's record alone. Without a recent report of `run`, lags are unknown.
+//! `flotilla migrate status`, without the source. Without a recent report of `run`, lags are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -7,9 +7,10 @@ use node_core::migrations::{Migration, MigrationList};
 use serde::Serialize;
 
 use super::claim::is_running;
-use super::ledger::Stage;
-use super::notes::{self, Gap, Side};
+use super::ledger::{Stage, Topics};
+use super::notes::{self, Gap, GroupLags, Side};
 use super::report::{lag_in_words, total_lag};
+use super::{plan, way_back};
 use crate::output::{self, Format};
 
 #[derive(Serialize)]
@@ -24,6 +25,11 @@ struct MigrationStatus {
     lag: Option<u64>,
     remaining_seconds: Option<u64>,
     problems: Vec<String>,
+    append_only: bool,
+    /// The deletions and shorter limits that were not copied to the source.
+    left_out: Vec<String>,
+    /// The part of a Redis Cluster that the migration does not cover.
+    omitted: Option<String>,
     logs: Vec<LogStatus>,
     groups: Vec<GroupStatus>,
 }
@@ -44,10 +50,13 @@ struct GroupStatus {
     name: String,
     side: Side,
     conflict: Option<String>,
+    copied: bool,
+    lag: Option<u64>,
 }
 
-pub fn print(list: &MigrationList, format: Format) -> anyhow::Result<ExitCode> {
-    let migrations = list.migrations.iter().map(|record| describe(record, list.now_ms)).collect::<Result<_, _>>()?;
+pub fn print(list: &MigrationList, topics: &Topics, format: Format) -> anyhow::Result<ExitCode> {
+    let migrations = list.migrations.iter().map(|record| describe(record, topics, list.now_ms));
+    let migrations = migrations.collect::<Result<_, _>>()?;
     output::print(format, &Status { migrations }, |status| match &status.migrations[..] {
         [] => "there is no migration\n".to_owned(),
         migrations => migrations.iter().map(text).collect::<Vec<_>>().join("\n"),
@@ -55,19 +64,17 @@ pub fn print(list: &MigrationList, format: Format) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn describe(record: &Migration, now_ms: i64) -> anyhow::Result<MigrationStatus> {
+fn describe(record: &Migration, topics: &Topics, now_ms: i64) -> anyhow::Result<MigrationStatus> {
     let lags: Option<BTreeMap<String, Option<u64>>> = notes::get(record, notes::LAGS);
     let running = lags.is_some() && is_running(record, now_ms);
     let lags = lags.filter(|_| running).unwrap_or_default();
     let mut stopped: BTreeMap<String, String> =
         notes::get(record, notes::STOPPED).filter(|_| running).unwrap_or_default();
-    let mut conflicts = notes::conflicts(record);
-    let mut groups: BTreeSet<String> = record.groups.keys().chain(conflicts.keys()).cloned().collect();
 
     let mut logs = Vec::new();
     for (name, entry) in notes::logs(record) {
         let topic = &record.topics[&entry.topic];
-        groups.extend(notes::readers(record, &name, Side::Source));
+        let stop = notes::stop(record, &name).map(|stop| stop.reason).or(stopped.remove(&name));
         logs.push(LogStatus {
             side: Side::active_in(topic.side),
             state: match topic.side {
@@ -78,29 +85,50 @@ fn describe(record: &Migration, now_ms: i64) -> anyhow::Result<MigrationStatus> 
             },
             copies_back: topic.copies_back && topic.side != Stage::Returned,
             lag: lags.get(&name).copied().flatten(),
-            stopped: notes::stop(record, &name).map(|stop| stop.reason).or(stopped.remove(&name)),
+            stopped: plan::loss(topics, &name, &entry, topic).or(stop),
             gaps: notes::gaps(record, &name),
             name,
         });
     }
     for (name, side) in super::redis::sides(record)? {
         let state = if side == Side::Flotilla { "writable" } else { "returned" };
-        logs.push(LogStatus { name, side, state, copies_back: false, lag: None, stopped: None, gaps: Vec::new() });
+        let stopped = super::redis::loss(record, topics, &name).map(str::to_owned);
+        logs.push(LogStatus { name, side, state, copies_back: false, lag: None, stopped, gaps: Vec::new() });
     }
-    let groups = groups.into_iter().map(|name| GroupStatus {
-        side: Side::active_in(record.group_side(&name)),
-        conflict: conflicts.remove(&name),
-        name,
-    });
+
+    // Without `run`, the report lacks the logs that have stopped since.
+    let mut problems = record.report.problems.clone();
+    for LogStatus { name, stopped, .. } in &logs {
+        let problem = stopped.as_ref().map(|reason| format!("the copy of {name} has stopped: {reason}"));
+        problems.extend(problem.filter(|problem| !record.report.problems.contains(problem)));
+    }
     Ok(MigrationStatus {
         source: record.source.url.clone(),
         running,
         lag: total_lag(&record.report).filter(|_| running),
         remaining_seconds: record.report.remaining_seconds.filter(|_| running),
-        problems: record.report.problems.clone(),
+        problems,
+        append_only: way_back::is_append_only(record),
+        left_out: way_back::left_out(record),
+        omitted: notes::get(record, notes::OMITTED),
         logs,
-        groups: groups.collect(),
+        groups: describe_groups(record, running),
     })
+}
+
+fn describe_groups(record: &Migration, running: bool) -> Vec<GroupStatus> {
+    let mut conflicts = notes::conflicts(record);
+    let mut groups: BTreeSet<String> = record.groups.keys().chain(conflicts.keys()).cloned().collect();
+    groups.extend(notes::logs(record).keys().flat_map(|log| notes::readers(record, log, Side::Source)));
+    let lags: GroupLags = notes::get(record, notes::GROUP_LAGS).filter(|_| running).unwrap_or_default();
+
+    let describe = |name: String| {
+        let side = Side::active_in(record.group_side(&name));
+        let copied = !notes::is_one_way(record, &name);
+        let lag = lags.get(&side).filter(|_| copied).and_then(|lags| lags.get(&name).copied().unwrap_or(Some(0)));
+        GroupStatus { side, conflict: conflicts.remove(&name), copied, lag, name }
+    };
+    groups.into_iter().map(describe).collect()
 }
 
 fn text(status: &MigrationStatus) -> String {
@@ -113,11 +141,12 @@ fn text(status: &MigrationStatus) -> String {
     });
     let groups = status.groups.iter().map(|group| {
         let state = if group.conflict.is_some() { "conflict" } else { "-" };
-        ["group", &group.name, &group.side.to_string(), state, "-"].map(str::to_owned)
+        let lag = if group.copied { output::known(group.lag) } else { "-".to_owned() };
+        ["group", &group.name, &group.side.to_string(), state, &lag].map(str::to_owned)
     });
     text += &output::table(["KIND", "NAME", "ACTIVE", "STATE", "LAG"], &Vec::from_iter(logs.chain(groups)));
-    for problem in &status.problems {
-        text += &format!("\n{problem}\n");
+    for remark in status.problems.iter().chain(&status.omitted).chain(&status.left_out) {
+        text += &format!("\n{remark}\n");
     }
     text
 }

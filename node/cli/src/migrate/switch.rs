@@ -9,18 +9,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use node_core::groups::ConsumerGroup;
 use node_core::migrations::{MigrationAction, NoteChange};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::args::Move;
+use super::args::{Move, is_selected};
 use super::ledger::{Ledger, RETRY_DELAY, Stage};
 use super::notes::{self, LogEntry, StopCause};
 use super::plan::{Plan, Survey, all_bounds};
 use super::positions::{self, Groups, Update};
 use super::session::{Board, Session};
-use super::source::{Partition, Side, Source};
-use super::{Context, claim, copy, moved, select_logs};
+use super::source::{Fault, Partition, Side, Source};
+use super::{Context, claim, copy, late, moved, select_logs};
 use crate::output;
 
 /// How long ends and positions must stay the same.
@@ -62,7 +63,13 @@ pub async fn run<S: Source>(source: &S, ledger: &Ledger, context: &Context, requ
     let logs = if set.topics.is_empty() { BTreeMap::new() } else { select_logs(&ledger.record(), &set.topics)? };
     let claimed = logs.keys().cloned().collect();
     let mut switch = Switch { source, ledger, rate: context.rate, request, board: Board::default(), logs, claimed };
-    switch.claimed.extend(switch.logs_of_groups().await?);
+    if set.dry_run {
+        let plan = switch.late_plan().await?;
+        let session = switch.session(&plan);
+        let ranges = switch.retry(async || late::find(&session, to, &late::partitions(&session).await?).await).await?;
+        return late::print(&ranges, to, context.format);
+    }
+    switch.claimed.extend(Box::pin(switch.logs_of_groups()).await?);
     claim::holding(ledger, switch.claimed.clone(), Box::pin(switch.perform())).await?;
 
     let moved = json!({"side": to, "logs": Vec::from_iter(switch.logs.keys()), "groups": set.groups});
@@ -106,11 +113,12 @@ impl<S: Source> Switch<'_, S> {
         Session { source: self.source, ledger: self.ledger, board: &self.board, plan, rate: self.rate }
     }
 
-    /// Repeats `attempt` until it succeeds or `--timeout` has passed.
+    /// Repeats `attempt` until it succeeds, finds a record that cannot be copied, or `--timeout` has passed.
     async fn retry<T>(&self, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         let deadline = Instant::now() + self.request.set.timeout;
         loop {
             match Box::pin(attempt()).await {
+                Err(error) if matches!(error.downcast_ref(), Some(Fault::Record { .. })) => return Err(error),
                 Err(_) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
                 outcome => return outcome,
             }
@@ -119,7 +127,8 @@ impl<S: Source> Switch<'_, S> {
 
     async fn logs_of_groups(&self) -> Result<BTreeSet<String>> {
         let mut logs = BTreeSet::new();
-        if self.request.set.groups.is_empty() {
+        let returning = if self.request.to == Side::Source { self.pending_logs() } else { BTreeSet::new() };
+        if self.request.set.groups.is_empty() && returning.is_empty() {
             return Ok(logs);
         }
         let record = self.ledger.record();
@@ -131,6 +140,7 @@ impl<S: Source> Switch<'_, S> {
         }
         let theirs = self.retry(async || self.source.positions(Side::Source, &all).await).await?;
         let ours = self.retry(async || self.source.positions(Side::Flotilla, &all).await).await?;
+        self.check_readers(&returning, &ours).await?;
         for group in &self.request.set.groups {
             let partitions = Vec::from_iter(theirs.get(group).into_iter().chain(ours.get(group)).flatten());
             // The position would never be copied, so the group would reset if the log joined later.
@@ -149,7 +159,38 @@ impl<S: Source> Switch<'_, S> {
             );
             logs.extend(partitions.into_iter().map(|(partition, _)| partition.log.clone()));
         }
+
+        // A group that returns keeps its last copied position in a log that Flotilla has lost.
+        let topics = self.ledger.topics().await?;
+        let is_lost = |LogEntry { topic, .. }: &LogEntry| topics.loss(topic, record.topics[topic].id).is_some();
+        logs.retain(|log| self.request.to == Side::Flotilla || !migrated.get(log).is_some_and(is_lost));
         Ok(logs)
+    }
+
+    /// Finds a group that reads a returning log in Flotilla, and is not in the set.
+    async fn check_readers(&self, returning: &BTreeSet<String>, in_flotilla: &Groups) -> Result<()> {
+        let record = self.ledger.record();
+        let stays = |group: &String| !returning.is_empty() && !self.request.set.groups.contains(group);
+        for (group, positions) in in_flotilla.iter().filter(|(group, _)| stays(group)) {
+            let Some(Partition { log, .. }) = positions.keys().find(|it| returning.contains(&it.log)) else { continue };
+            if Side::active_in(record.group_side(group)) == Side::Flotilla {
+                bail!("group {group} reads {log} in Flotilla, and would get no more records: add its --group");
+            }
+            ensure!(
+                record.note(&notes::written_key(log, group)).is_some(),
+                "group {group} began to read {log} in Flotilla, so the source lacks its offsets: run `flotilla migrate \
+                 cutover --group {group}` and add that --group here, or delete the group in Flotilla"
+            );
+        }
+
+        // A member need not have committed yet.
+        for ConsumerGroup { group, partitions, .. } in self.ledger.groups().await?.iter().filter(|it| stays(&it.group))
+        {
+            if let Some(row) = partitions.iter().find(|row| row.owner.is_some() && returning.contains(&row.topic)) {
+                bail!("group {group} has members that read {} in Flotilla: stop them", row.topic);
+            }
+        }
+        Ok(())
     }
 
     async fn perform(&self) -> Result<()> {
@@ -176,6 +217,8 @@ impl<S: Source> Switch<'_, S> {
         {
             // A repeated command fails for a stopped log. But `--no-rollback` must be able to end a broken copy back.
             self.plan().await?;
+        } else {
+            self.survey().await?;
         }
 
         let Request { to, set, copies_back, .. } = self.request;
@@ -222,9 +265,21 @@ impl<S: Source> Switch<'_, S> {
     }
 
     async fn plan(&self) -> Result<Plan> {
+        self.survey().await?.narrowed(&self.claimed)
+    }
+
+    /// Fails if the set's patterns match a log that would stay behind.
+    async fn survey(&self) -> Result<Plan> {
         let survey =
             async || Survey::take(self.source, self.ledger).await?.reconcile(|it| self.claimed.contains(it)).await;
-        self.retry(survey).await?.narrowed(&self.claimed)
+        let plan = self.retry(survey).await?;
+
+        let patterns = &self.request.set.topics;
+        let mut omitted = plan.unjoined.iter().filter(|(log, _)| !patterns.is_empty() && is_selected(patterns, log));
+        if let Some((log, _)) = omitted.find(|(_, side)| **side == self.origin()) {
+            bail!("{log} matches, but is not in the migration: start `flotilla migrate run`, and check `status`");
+        }
+        Ok(plan)
     }
 
     /// With `changes`, the decision is the final one and includes the groups.
@@ -280,7 +335,7 @@ impl<S: Source> Switch<'_, S> {
         let logs = self.pending_logs();
         let groups = self.pending_groups();
         for planned in plan.logs.values().filter(|planned| logs.contains(&planned.log.name)) {
-            self.retry(async || self.source.define(Side::Flotilla, &planned.log).await).await?;
+            self.retry(async || self.source.configure(self.ledger, Side::Flotilla, &planned.log).await).await?;
         }
         if !self.request.copies_back {
             for log in &logs {
@@ -418,32 +473,29 @@ impl<S: Source> Switch<'_, S> {
         Ok(())
     }
 
+    /// The logs of the set that can have records on both sides.
+    async fn late_plan(&self) -> Result<Plan> {
+        let survey = self.retry(async || Survey::take(self.source, self.ledger).await).await?;
+        survey.plan(Some(StopCause::Diverged)).narrowed(&self.logs_in(&[Stage::Flotilla, Stage::Returning]))
+    }
+
     /// Gives the chosen side the records that only the other side has, and lets the copy continue.
     async fn append_late(&self) -> Result<()> {
         let to = self.request.to;
-        let logs = self.logs_in(&[Stage::Flotilla, Stage::Returning]);
-        let survey = self.retry(async || Survey::take(self.source, self.ledger).await).await?;
-        let plan = survey.plan(Some(StopCause::Diverged)).narrowed(&logs)?;
+        let plan = self.late_plan().await?;
+        let logs: BTreeSet<String> = plan.logs.keys().cloned().collect();
         match to {
             Side::Flotilla => self.decide(&self.logs_in(&[Stage::Returning]), Stage::Flotilla, None).await?,
             Side::Source => self.decide(&logs, Stage::Returning, None).await?,
         }
 
         let session = self.session(&plan);
-        let partitions = plan.partitions(|_| true);
-        let snapshot = self.retry(async || self.snapshot(&session, &partitions).await).await?;
-        let statuses = session.statuses(&partitions).await?;
-        for (partition, end) in partitions.iter().zip(snapshot.ends) {
-            let moved = session.moved(partition, statuses.get(partition))?;
-            let count = Box::pin(self.source.append_late(self.ledger, to, &moved)).await?;
-            if !plan.logs[&partition.log].state.copies_back {
-                self.ledger.save(vec![notes::set(notes::late_key(partition), &end)]).await?;
-            }
-            if count > 0 {
-                let records = output::counted(count, "late record");
-                output::note(format!("appended {records} to {partition} in {}, out of order", to.in_words()));
-            }
+        self.retry(async || self.snapshot(&session, &plan.partitions(|_| true)).await).await?;
+        let moved = self.retry(async || late::partitions(&session).await).await?;
+        for range in self.retry(async || late::find(&session, to, &moved).await).await? {
+            range.announce(to);
         }
+        late::append(&session, to, &moved).await?;
         self.ledger.save(logs.iter().map(|log| notes::unset(notes::stop_key(log))).collect()).await
     }
 }

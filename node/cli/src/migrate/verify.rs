@@ -191,6 +191,7 @@ async fn advance<S: Source>(
                 remaining.entry(partition).and_modify(|range| range.start = next);
             }
             Err(Fault::Retry(error)) => return Err(error.context(partition)),
+            Err(Fault::Throttled(_)) => sleep(POLL_INTERVAL).await,
             Err(fault) => {
                 verdict.problems.push(format!("{partition}: {fault}"));
                 remaining.remove(&partition);

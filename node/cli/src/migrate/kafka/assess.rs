@@ -1,21 +1,25 @@
 //! The dry run for Kafka: topics and their configs, sizes and rates, groups and transactions.
-//! Invariant: it joins no group and reads no record.
+//! Invariant: it joins no group, and reads only the first batch of each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
+use wire::kafka::BatchError;
 use wire::kafka::messages::{DescribeLogDirsRequest, DescribeTransactionsRequest, ListTransactionsRequest};
 
 use super::configs::{is_internal, translate};
 use super::rights::{self, cause};
-use crate::client::{Client, ConfigEntry, Error, GroupType, TopicPartition};
+use super::{groups, is_supported};
+use crate::client::{Client, ConfigEntry, Error, GroupType, Position, TopicPartition};
 use crate::migrate::Context;
 use crate::migrate::args::{Run, is_selected};
 use crate::migrate::assess::{Report, TemporaryNode};
 
 /// The write rate is the growth of the logs during at least this time.
 const SAMPLE_TIME: Duration = Duration::from_secs(3);
+const FETCHES_IN_FLIGHT: usize = 16;
 const DESCRIBE_CLUSTER: &str = "Allow the source user Describe on the cluster, and check that all brokers run.";
 
 type Sizes = BTreeMap<TopicPartition, u64>;
@@ -32,9 +36,14 @@ struct Survey<'a> {
 pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
     let addresses = context.source.addresses.join(",");
     let source = Client::with(&addresses, context.source.credentials.clone());
+    let mut report = Report::new(format!("Kafka at {addresses}"));
+    if !is_supported(&source).await? {
+        let remedy = "Upgrade Kafka, or use MirrorMaker 2.";
+        report.blocks("cluster", "version", "The copy needs Kafka 3.0 or later, so nothing else was checked.", remedy);
+        return Ok(report);
+    }
     let metadata = source.metadata(None, false).await?;
     let brokers = metadata.brokers.iter().map(|broker| broker.node_id).collect();
-    let report = Report::new(format!("Kafka at {addresses}"));
     let mut survey = Survey { source, brokers, only: &run.only, report, may_be_tiered: false };
 
     let node = Box::pin(TemporaryNode::start()).await?;
@@ -53,7 +62,8 @@ pub async fn assess(context: &Context, run: &Run) -> anyhow::Result<Report> {
         survey.report.unknown("topic", "all", "No topic is both visible and selected.", remedy);
     }
 
-    if let Err(error) = Box::pin(survey.groups()).await {
+    Box::pin(survey.message_formats(&partitions)).await?;
+    if let Err(error) = Box::pin(survey.groups(&trial)).await {
         survey.report.unknown("group", "all", format!("They cannot be listed: {}", cause(&error)), DESCRIBE_CLUSTER);
     }
     if let Err(error) = Box::pin(survey.transactions()).await {
@@ -105,7 +115,33 @@ impl Survey<'_> {
         Ok(())
     }
 
-    async fn groups(&mut self) -> Result<(), Error> {
+    /// A log keeps each batch in the format in which it was written, so the oldest batch shows an old format first.
+    async fn message_formats(&mut self, partitions: &[TopicPartition]) -> Result<(), Error> {
+        let source = &self.source;
+        let extents = source.extents(partitions).await?.into_iter().filter(|(_, bounds)| bounds.start < bounds.end);
+        let reads = stream::iter(extents).map(|((topic, partition), bounds)| async move {
+            let position = Position { topic, partition, offset: bounds.start };
+            let batches = async { source.fetch_partition(&position, 1, false).await?.all_batches() }.await;
+            (position.topic, batches.err())
+        });
+        for (topic, error) in reads.buffer_unordered(FETCHES_IN_FLIGHT).collect::<Vec<_>>().await {
+            match error {
+                Some(Error::Batch(BatchError::OldMagic { magic })) => {
+                    let reason = format!("It has records in message format v{magic}, which predates Kafka 0.11.");
+                    let remedy = "Delete those records, or copy the topic with MirrorMaker 2.";
+                    self.report.blocks("topic", topic, reason, remedy);
+                }
+                Some(error) => {
+                    let reason = format!("Its message format cannot be read: {}", cause(&error));
+                    self.report.unknown("topic", topic, reason, "Allow the source user Read on the topic.");
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn groups(&mut self, trial: &Client) -> Result<(), Error> {
         for (name, kind) in self.source.group_admin().groups().await? {
             let positions = match kind {
                 GroupType::Share => self.source.group_admin().all_share_starts(&name).await,
@@ -114,7 +150,7 @@ impl Survey<'_> {
             match positions {
                 Ok(positions) if self.only.is_empty() || positions.keys().any(|(topic, _)| self.selects(topic)) => {
                     judge_group(&mut self.report, &name, &kind);
-                    self.group_configs(&name).await;
+                    self.group_configs(trial, &name).await;
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -127,16 +163,17 @@ impl Survey<'_> {
         Ok(())
     }
 
-    async fn group_configs(&mut self, group: &str) {
-        match self.source.group_configs(group).await {
-            Ok(entries) => {
-                for ConfigEntry { name, value, .. } in entries.into_iter().filter(|entry| entry.own) {
-                    let reason = format!("The config {name}={} is not copied.", value.unwrap_or_default());
-                    self.report.changes("group", group, reason, "Set it with `flotilla group alter`.");
+    async fn group_configs(&mut self, trial: &Client, group: &str) {
+        match groups::own_configs(&self.source, group).await {
+            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) => {
+                if let Err(error) = trial.alter_group(group, &changes).await {
+                    let reason = format!("Its configs are not copied, because Flotilla rejects them: {error}");
+                    self.report.changes("group", group, reason, "Set the supported ones with `flotilla group alter`.");
                 }
             }
             Err(error) => {
-                let remedy = "Allow the source user DescribeConfigs on the group. Before Kafka 4, groups have none.";
+                let remedy = "Allow the source user DescribeConfigs on the group.";
                 self.report.unknown("group configs", group, format!("They cannot be read: {}", cause(&error)), remedy);
             }
         }

@@ -9,16 +9,18 @@ use anyhow::{Result, anyhow, ensure};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
+use wire::kafka::ErrorCode;
 use wire::kafka::messages::MetadataRequest;
 use wire::kafka::messages::metadata::MetadataRequestTopic;
 
 use super::pairs::{self, Pair, Translation};
-use super::reader::BatchReader;
+use super::reader::{Backlog, BatchReader};
 use super::sides::{Sides, key};
 use super::transfer::{Checkpoint, Transfer};
+use super::writer::Writer;
 use crate::client::{COMMAND_TIMEOUT, Client, Error, text};
 use crate::migrate::ledger::{Ledger, RETRY_DELAY};
-use crate::migrate::source::{Bounds, Fault, Moved, Outcomes, Partition, Side, records_of};
+use crate::migrate::source::{Bounds, Fault, Moved, Outcomes, Partition, Side, push_range, records_of};
 use crate::output::warn;
 
 const PARTITIONS_IN_FLIGHT: usize = 16;
@@ -35,7 +37,7 @@ pub async fn check_may_write(source: &Client, topics: &BTreeSet<String>) -> Resu
         include_topic_authorized_operations: true,
         ..Default::default()
     };
-    for topic in source.any().await?.call(&request).await?.topics {
+    for topic in source.call(&request, |_| ErrorCode::None).await?.topics {
         ensure!(
             topic.topic_authorized_operations & WRITE != 0,
             "the source's user may not write to topic {}: allow Write on the topic, or use --no-rollback",
@@ -53,8 +55,8 @@ pub async fn copy(sides: &Sides, ledger: &Ledger, moved: &[Moved]) -> Result<Out
     let in_flotilla = &sides.flotilla.extents(&keys).await?;
 
     let turns = moved.iter().zip(stored).map(|(Moved { partition, .. }, stored)| async move {
-        let checkpoint = stored.clone();
-        let mut transfer = Transfer { sides, ledger, partition, to: Side::Source, checkpoint, records: 0 };
+        let writer = Writer { sides, ledger, to: Side::Source };
+        let mut transfer = Transfer { writer, partition, checkpoint: stored.clone(), records: 0 };
         let outcome = match in_flotilla.get(&key(partition)).zip(at_source.get(&key(partition))) {
             Some((origin, destination)) => Box::pin(copy_partition(&mut transfer, *origin, *destination)).await,
             None => Err(Error::NoLeader.into()),
@@ -72,18 +74,19 @@ async fn copy_partition(transfer: &mut Transfer<'_>, origin: Bounds, destination
         transfer.turn(origin, destination).await?;
     }
 
-    let Transfer { sides, partition, checkpoint, .. } = transfer;
+    let Transfer { writer, partition, checkpoint, .. } = transfer;
     if origin.start > checkpoint.start && !checkpoint.keeps_source {
         let start = match checkpoint.pairs.translate(Side::Source, origin.start) {
             Translation::Exact(start) | Translation::AtLeast(start) => start,
             Translation::Between(pairs) => pairs.start.source,
         };
         if start > destination.start {
-            match sides.source.delete_records(&partition.log, partition.index, start).await {
-                Err(error) if !error.is_retriable() => {
+            match writer.delete_records(partition, start).await? {
+                None => return Ok(checkpoint.back.copied),
+                Some(Err(error)) if !error.is_retriable() => {
                     warn(format!("the source keeps the records of {partition} below offset {start}: {error}"));
                 }
-                outcome => outcome?,
+                Some(outcome) => outcome?,
             }
         }
         checkpoint.start = origin.start;
@@ -91,14 +94,57 @@ async fn copy_partition(transfer: &mut Transfer<'_>, origin: Bounds, destination
     Ok(checkpoint.back.copied)
 }
 
-pub async fn append_late(sides: &Sides, ledger: &Ledger, to: Side, moved: &Moved) -> Result<u64> {
+/// The batches of the migration's own producers are not late, although they may not be verified yet.
+pub async fn first_late_offset(
+    source: &Client,
+    ledger: &Ledger,
+    moved: &Moved,
+    end: i64,
+) -> Result<Option<i64>, Fault> {
     let checkpoint = Checkpoint::load(ledger, moved)?;
-    let mut transfer = Transfer { sides, ledger, partition: &moved.partition, to, checkpoint, records: 0 };
+    let from = checkpoint.late_start();
+    if end <= from {
+        return Ok(None);
+    }
+    let Bounds { start, stable_end, .. } = source.extent(&key(&moved.partition)).await?;
+    let own = checkpoint.back.producer_ids();
+    if start > from && own.is_empty() {
+        return Ok(Some(from));
+    }
+    let mut late = Backlog::new(BatchReader::new(source, &moved.partition, from.max(start)..stable_end), own);
+    let first = late.get(0).await?.map(|(record, _)| record.offset);
+    // The migration opens no transaction.
+    Ok(first.or((stable_end < end).then_some(stable_end)))
+}
+
+pub async fn late_ranges(writer: Writer<'_>, moved: &Moved) -> Result<Runs> {
+    let mut transfer = late_transfer(writer, moved)?;
+    let (origin, destination) = begin_late_turn(&mut transfer).await?;
+    transfer.checkpoint.keeps_source = true;
+    let mut backlog = match Box::pin(transfer.resume(origin, destination)).await {
+        // After a restore, the first attempt gives up the producer whose copies have lost their originals.
+        Err(Fault::Retry(_)) => Box::pin(transfer.resume(origin, destination)).await?,
+        backlog => backlog?,
+    };
+    let mut ranges = Runs::new();
+    while let Some((record, _)) = backlog.get(0).await? {
+        push_range(&mut ranges, record.offset..record.offset + 1);
+        backlog.take(1);
+    }
+    Ok(ranges)
+}
+
+pub async fn append_late(writer: Writer<'_>, moved: &Moved) -> Result<u64> {
+    let mut transfer = late_transfer(writer, moved)?;
     let mut goal = None;
     let mut deadline = Instant::now() + COMMAND_TIMEOUT;
     loop {
-        let outcome = Box::pin(late_turn(&mut transfer)).await;
-        ledger.save(vec![transfer.note()]).await?;
+        let outcome = Box::pin(async {
+            let (origin, destination) = begin_late_turn(&mut transfer).await?;
+            transfer.turn(origin, destination).await.map(|()| origin.end)
+        });
+        let outcome = outcome.await;
+        writer.ledger.save(vec![transfer.note()]).await?;
         match outcome {
             Ok(end) if transfer.flow().copied >= *goal.get_or_insert(end) => return Ok(transfer.records),
             Ok(_) => deadline = Instant::now() + COMMAND_TIMEOUT,
@@ -109,9 +155,18 @@ pub async fn append_late(sides: &Sides, ledger: &Ledger, to: Side, moved: &Moved
     }
 }
 
-/// Returns the end of the side that has the late records.
-async fn late_turn(transfer: &mut Transfer<'_>) -> Result<i64, Fault> {
-    let Transfer { sides, partition, to, .. } = *transfer;
+fn late_transfer<'a>(writer: Writer<'a>, moved: &'a Moved) -> Result<Transfer<'a>> {
+    Ok(Transfer {
+        writer,
+        partition: &moved.partition,
+        checkpoint: Checkpoint::load(writer.ledger, moved)?,
+        records: 0,
+    })
+}
+
+/// Returns the bounds of the side that has the late records, and those of the chosen side.
+async fn begin_late_turn(transfer: &mut Transfer<'_>) -> Result<(Bounds, Bounds), Fault> {
+    let Transfer { writer: Writer { sides, to, .. }, partition, .. } = *transfer;
     let destination = sides.client(to).extent(&key(partition)).await?;
     let origin = sides.client(to.other()).extent(&key(partition)).await?;
     if origin.stable_end < origin.end {
@@ -121,24 +176,23 @@ async fn late_turn(transfer: &mut Transfer<'_>) -> Result<i64, Fault> {
     }
 
     if to == Side::Flotilla {
+        transfer.checkpoint.late.copied = transfer.checkpoint.late_start();
         let Checkpoint { pairs, late, keeps_source, .. } = &mut transfer.checkpoint;
         *keeps_source = false;
-        late.copied = late.copied.max(pairs.last().source);
         if late.copied < origin.start {
             warn(format!("the source has already deleted any late records of {partition} below {}", origin.start));
         }
         // Only an interrupted command can have left records to read back, and the copy back has not passed those.
-        if late.writer.is_none() {
+        if late.producer.is_none() {
             late.checked = destination.end;
         } else if pairs.last().flotilla > pairs.cutover_end {
             late.checked = late.checked.max(pairs.last().flotilla);
         }
     }
-    transfer.turn(origin, destination).await?;
-    Ok(origin.end)
+    Ok((origin, destination))
 }
 
-/// The offsets that have a record in Flotilla, as runs of consecutive offsets.
+/// The offsets that have a record, as runs of consecutive offsets.
 type Runs = Vec<Range<i64>>;
 
 /// Translates positions. Caches what it has read between two pairs, since a slow group stays there for many commits.
@@ -182,14 +236,7 @@ async fn read_runs(flotilla: &Client, partition: &Partition, between: &Range<Pai
     let from = between.start.flotilla.max(flotilla.extent(&key(partition)).await?.start);
     let mut batches = BatchReader::new(flotilla, partition, from..between.end.flotilla);
     let mut runs = Runs::new();
-    let mut add = |first: i64, last: i64| {
-        let run = first.max(from)..(last + 1).min(between.end.flotilla);
-        match runs.last_mut() {
-            _ if run.is_empty() => {}
-            Some(previous) if previous.end == run.start => previous.end = run.end,
-            _ => runs.push(run),
-        }
-    };
+    let mut add = |first: i64, last: i64| push_range(&mut runs, first.max(from)..(last + 1).min(between.end.flotilla));
     while let Some(batch) = batches.next().await? {
         let header = batch.header();
         if header.record_count > header.last_offset_delta {

@@ -1,4 +1,4 @@
-//! Lists topics, and copies their partition counts and configs to the other side.
+//! Lists topics, and copies their configs to the other side.
 //! Invariant: a config that Flotilla acts on is copied with its effective value, because the defaults may differ.
 
 use std::time::Duration;
@@ -6,10 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use model::config::{Support, split, topic_key};
 use model::controller::topology::LogKind;
-use wire::kafka::ErrorCode;
 
-use super::sides::Sides;
-use crate::client::{Client, ConfigChange, ConfigEntry, Error};
+use super::writer::{ConfigUpdate, Writer};
+use crate::client::{Client, ConfigEntry};
 use crate::migrate::args::is_selected;
 use crate::migrate::source::{Log, Side};
 
@@ -64,7 +63,6 @@ pub async fn list(client: &Client, only: &[String]) -> Result<Vec<Log>> {
     for topic in client.metadata(None, false).await?.topics {
         let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
         if !topic.is_internal && !is_internal(&name) && is_selected(only, &name) {
-            anyhow::ensure!(!topic.partitions.is_empty(), "topic {name} has no partitions yet");
             let partitions = i32::try_from(topic.partitions.len())?;
             let identity = topic.topic_id.to_string();
             logs.push(Log { name, identity, partitions, is_sparse: false, tombstone_retention: None });
@@ -87,38 +85,58 @@ pub async fn list(client: &Client, only: &[String]) -> Result<Vec<Log>> {
     Ok(logs)
 }
 
-pub async fn define(sides: &Sides, to: Side, log: &Log) -> Result<()> {
-    let name = log.name.as_str();
-    let entries = sides.client(to.other()).topic_configs(name).await;
-    let mut configs = translate(&entries.with_context(|| format!("cannot read the configs of topic {name}"))?).configs;
-    configs.retain(|(key, _)| to == Side::Flotilla || COPIED_BACK.contains(&key.as_str()));
+/// The configs of the other side that the topic should have on the writer's side.
+pub async fn wanted(writer: Writer<'_>, topic: &str) -> Result<Vec<(String, String)>> {
+    let entries = writer.sides.client(writer.to.other()).topic_configs(topic).await;
+    let mut configs = translate(&entries.with_context(|| format!("cannot read the configs of topic {topic}"))?).configs;
+    configs.retain(|(key, _)| writer.to == Side::Flotilla || COPIED_BACK.contains(&key.as_str()));
+    Ok(configs)
+}
 
-    let client = sides.client(to);
-    let existing = client.metadata(Some(&[name]), false).await?.topics.pop().ok_or(Error::NoLeader)?;
-    if existing.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-        let created = client.create_topic(name, log.partitions, -1, &configs).await;
-        return created.with_context(|| format!("cannot create topic {name}"));
+pub async fn copy(writer: Writer<'_>, topic: &str) -> Result<()> {
+    let current = writer.sides.client(writer.to).topic_configs(topic).await?;
+    let mut updates = Vec::new();
+    let mut equal = Vec::new();
+    for (key, value) in wanted(writer, topic).await? {
+        match current.iter().find(|entry| entry.name == key).and_then(|entry| entry.value.as_deref()) {
+            Some(old) if old == value => equal.push(key),
+            old => {
+                updates.push(ConfigUpdate { shortens: old.is_none_or(|old| shortens(&key, old, &value)), key, value })
+            }
+        }
     }
-    Error::check(existing.error_code)?;
-    if i32::try_from(existing.partitions.len())? < log.partitions {
-        let grown = client.grow_topic(name, log.partitions).await;
-        // Partitions can appear on the passive side, whose configs must not replace those of the active side.
-        return grown.with_context(|| format!("cannot add partitions to topic {name}"));
-    }
+    writer.set_configs(topic, updates, &equal).await
+}
 
-    let current = client.topic_configs(name).await?;
-    configs.retain(|(key, value)| !current.iter().any(|it| it.name == *key && it.value.as_ref() == Some(value)));
-    if !configs.is_empty() {
-        let changes = Vec::from_iter(configs.into_iter().map(|(key, value)| ConfigChange::Set(key, value)));
-        let altered = client.alter_topic(name, &changes).await;
-        altered.with_context(|| format!("cannot change the configs of topic {name}"))?;
+/// False only if the topic certainly keeps and accepts at least as much with the new value. The timestamp type is no
+/// number, and decides from when retention counts.
+fn shortens(key: &str, old: &str, new: &str) -> bool {
+    if key == CLEANUP_POLICY {
+        return !split(new).all(|policy| split(old).any(|known| known == policy));
     }
-    Ok(())
+    let limit = |value: &str| value.parse::<i64>().ok().map(|number| if number < 0 { i64::MAX } else { number });
+    limit(old).zip(limit(new)).is_none_or(|(old, new)| new < old)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_higher_limit_or_fewer_policies_shorten_nothing() {
+        for (key, old, new, expected) in [
+            ("retention.ms", "1000", "2000", false),
+            ("retention.ms", "1000", "-1", false),
+            ("retention.ms", "-1", "2000", true),
+            ("retention.bytes", "2000", "1000", true),
+            (CLEANUP_POLICY, "compact,delete", "compact", false),
+            (CLEANUP_POLICY, "compact", "delete", true),
+            (CLEANUP_POLICY, "delete", "compact,delete", true),
+            ("message.timestamp.type", "LogAppendTime", "CreateTime", true),
+        ] {
+            assert_eq!(shortens(key, old, new), expected, "{key} from {old} to {new}");
+        }
+    }
 
     #[test]
     fn an_inherited_retention_is_copied_and_tiered_storage_is_not() {

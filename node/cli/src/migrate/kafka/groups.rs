@@ -1,4 +1,4 @@
-//! Reads and writes the positions of consumer groups and share groups, without joining them.
+//! Reads the positions of consumer groups and share groups, without joining them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,40 +18,49 @@ const SHARE: &str = "share";
 const COMMIT: &str = "commit:";
 const GROUPS_IN_FLIGHT: usize = 16;
 
+/// Each broker gets one request for the names of its groups, and one for the offsets of its consumer groups.
 pub async fn positions(sides: &Sides, side: Side, logs: &BTreeSet<String>) -> Result<BTreeMap<String, Positions>> {
-    let client = sides.client(side);
-    let groups = match client.group_admin().reachable_groups().await? {
-        (groups, None) => groups,
-        // Flotilla keeps listing a node that is down, and a group may be between two coordinators.
-        (groups, Some(_)) if side == Side::Flotilla => {
-            sides.source.group_admin().groups().await?.into_iter().chain(groups).collect()
+    let admin = sides.client(side).group_admin();
+    let mut all = BTreeMap::new();
+    // These groups are read one by one, from whichever broker coordinates them by then.
+    let mut others = BTreeMap::new();
+    for broker in sides.client(side).metadata(Some(&[]), false).await?.brokers {
+        let groups = match admin.groups_of(broker.node_id).await {
+            // Flotilla keeps listing a node that is down, and a group may be between two coordinators.
+            Err(_) if side == Side::Flotilla => {
+                others.extend(sides.source.group_admin().groups().await?);
+                continue;
+            }
+            groups => groups?,
+        };
+        let consumers = groups.iter().filter(|(_, kind)| *kind != GroupType::Share).map(|(name, _)| name.as_str());
+        for (group, commits) in admin.commits_at(broker.node_id, &Vec::from_iter(consumers)).await? {
+            if !commits.as_ref().is_err_and(Error::is_retriable) {
+                all.insert(group.clone(), select(&group, commits, COMMIT, logs)?);
+            }
         }
-        (_, Some(error)) => return Err(error.into()),
-    };
-    let reads = stream::iter(groups).map(|(group, group_type)| async move {
-        let positions = positions_of(client, &group, &group_type, logs).await;
-        let positions = positions.with_context(|| format!("cannot read the offsets of group {group}"))?;
+        others.extend(groups);
+    }
+
+    others.retain(|group, _| !all.contains_key(group));
+    let reads = stream::iter(others).map(|(group, kind)| async move {
+        let positions = match kind {
+            GroupType::Share => select(&group, admin.all_share_starts(&group).await, SHARE, logs)?,
+            _ => select(&group, admin.commits(&group).await, COMMIT, logs)?,
+        };
         anyhow::Ok((group, positions))
     });
-    let mut all: BTreeMap<String, Positions> = reads.buffer_unordered(GROUPS_IN_FLIGHT).try_collect().await?;
+    all.extend(reads.buffer_unordered(GROUPS_IN_FLIGHT).try_collect::<Vec<_>>().await?);
     all.retain(|_, positions| !positions.is_empty());
     Ok(all)
 }
 
-async fn positions_of(
-    client: &Client,
-    group: &str,
-    group_type: &GroupType,
-    logs: &BTreeSet<String>,
-) -> Result<Positions> {
-    let (commits, prefix) = match group_type {
-        GroupType::Share => (client.group_admin().all_share_starts(group).await, SHARE),
-        _ => (client.group_admin().commits(group).await, COMMIT),
-    };
+/// The positions in `logs`. `prefix` starts their details.
+fn select(group: &str, commits: Result<Commits, Error>, prefix: &str, logs: &BTreeSet<String>) -> Result<Positions> {
     let commits = match commits {
         // A user who may describe the cluster also sees the names of groups that are not theirs to move.
         Err(Error::Code { code: ErrorCode::GroupAuthorizationFailed, .. }) => Commits::new(),
-        commits => commits?,
+        commits => commits.with_context(|| format!("cannot read the offsets of group {group}"))?,
     };
 
     let mut positions = Positions::new();
@@ -63,7 +72,8 @@ async fn positions_of(
     Ok(positions)
 }
 
-pub async fn write(client: &Client, group: &str, positions: &Positions) -> Result<()> {
+/// Divides positions into the commits of a consumer group, and the start offsets of a share group by topic.
+pub fn by_type(positions: &Positions) -> (Commits, BTreeMap<&str, Offsets>) {
     let mut commits = Commits::new();
     let mut starts = BTreeMap::<&str, Offsets>::new();
     for (partition, position) in positions {
@@ -73,26 +83,13 @@ pub async fn write(client: &Client, group: &str, positions: &Positions) -> Resul
             starts.entry(&partition.log).or_default().insert(partition.index, position.offset);
         }
     }
-
-    if !commits.is_empty() {
-        client.group_admin().commit_all(group, &commits).await?;
-    }
-    for (topic, starts) in starts {
-        client.group_admin().set_share_starts(group, topic, &starts).await?;
-    }
-    Ok(())
+    (commits, starts)
 }
 
 /// Copies the configs that are set on a group to Flotilla. The group can move without them, so a refusal is a warning.
 pub async fn copy_configs(sides: &Sides, group: &str) -> Result<()> {
-    // Kafka 3 has no group configs. Version 4 is the first that does not offer Fetch v0.
-    let fetch_versions = sides.source.any().await?.versions().get(&(ApiKey::Fetch as i16)).copied();
-    if fetch_versions.is_some_and(|(oldest, _)| oldest == 0) {
-        return Ok(());
-    }
     let copied = async {
-        let own = sides.source.group_configs(group).await?.into_iter().filter(|entry| entry.own);
-        let changes = Vec::from_iter(own.filter_map(|entry| Some(ConfigChange::Set(entry.name, entry.value?))));
+        let changes = own_configs(&sides.source, group).await?;
         if changes.is_empty() { Ok(()) } else { sides.flotilla.alter_group(group, &changes).await }
     };
     match copied.await {
@@ -100,6 +97,16 @@ pub async fn copy_configs(sides: &Sides, group: &str) -> Result<()> {
         outcome => outcome?,
     }
     Ok(())
+}
+
+pub async fn own_configs(source: &Client, group: &str) -> Result<Vec<ConfigChange>, Error> {
+    // Kafka 3 has no group configs. Version 4 is the first that does not offer Fetch v0.
+    let fetch_versions = source.any().await?.versions().get(&(ApiKey::Fetch as i16)).copied();
+    if fetch_versions.is_some_and(|(oldest, _)| oldest == 0) {
+        return Ok(Vec::new());
+    }
+    let own = source.group_configs(group).await?.into_iter().filter(|entry| entry.own);
+    Ok(own.filter_map(|entry| Some(ConfigChange::Set(entry.name, entry.value?))).collect())
 }
 
 /// An open transaction with offsets of the group counts as a member, because it can still move the group.

@@ -32,7 +32,7 @@ impl<'a> BatchReader<'a> {
         let mut backoff = Backoff::new(TRANSACTION_TIMEOUT);
         while self.fetched.is_empty() && self.position.offset < self.end {
             let from = self.position.offset;
-            let fetched = self.client.fetch_partition(&self.position, FETCH_BYTES).await;
+            let fetched = self.client.fetch_partition(&self.position, FETCH_BYTES, true).await;
             let batches = fetched.and_then(|fetched| fetched.committed_batches(&mut self.position));
             self.fetched = batches.map_err(|error| fault_at(from, error))?.into();
             self.fetched.retain(|batch| batch.header().record_count > 0 && batch.header().base_offset < self.end);
@@ -47,15 +47,15 @@ impl<'a> BatchReader<'a> {
 /// The records of a range that the other side still lacks.
 pub struct Backlog<'a> {
     batches: BatchReader<'a>,
-    /// The producer whose batches came from the other side.
-    skipped: Option<i64>,
+    /// The producers whose batches came from the other side.
+    skipped: Vec<i64>,
     /// The records below this offset are in `records`, or were taken.
     decoded: i64,
     records: VecDeque<(Record, Compression)>,
 }
 
 impl<'a> Backlog<'a> {
-    pub fn new(batches: BatchReader<'a>, skipped: Option<i64>) -> Self {
+    pub fn new(batches: BatchReader<'a>, skipped: Vec<i64>) -> Self {
         Self { decoded: batches.position.offset, batches, skipped, records: VecDeque::new() }
     }
 
@@ -67,7 +67,7 @@ impl<'a> Backlog<'a> {
                 break;
             };
             let header = batch.header();
-            if Some(header.producer_id) != self.skipped {
+            if !self.skipped.contains(&header.producer_id) {
                 let compression = header.compression().unwrap_or(Compression::None);
                 let new = records_of(&batch)?.into_iter().filter(|record| record.offset >= self.decoded);
                 self.records.extend(new.map(|record| (record, compression)));

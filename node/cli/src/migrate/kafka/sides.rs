@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use bytes::Bytes;
 use futures::future::join_all;
-use wire::kafka::batch::{Batch, BatchHeader, NO_PRODUCER};
+use wire::kafka::batch::{Batch, BatchHeader, Marker, NO_PRODUCER};
 use wire::kafka::{BatchError, ErrorCode};
 
 use crate::client::{Client, Error, FetchLimits, Fetched, Position, TopicPartition};
@@ -15,6 +15,8 @@ use crate::migrate::source::{Bounds, Chunk, Fault, Outcomes, Partition, Side};
 
 /// A fetch of many partitions still has room for a batch of the usual maximum size in each.
 const PARTITION_BYTES_MIN: usize = 2 << 20;
+/// A larger open transaction is assumed to hide committed records.
+const TRANSACTION_BYTES_MAX: i32 = 16 << 20;
 
 pub struct Sides {
     pub source: Client,
@@ -68,7 +70,8 @@ pub async fn bounds(client: &Client, partitions: &[Partition]) -> Outcomes<Bound
 }
 
 /// Sends one fetch to each leader.
-pub async fn read(client: &Client, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk> {
+pub async fn read(sides: &Sides, side: Side, ranges: &[(Partition, Range<i64>)], bytes_max: usize) -> Outcomes<Chunk> {
+    let client = sides.client(side);
     let mut outcomes = Outcomes::new();
     let mut by_leader = BTreeMap::<String, Vec<Position>>::new();
     for (partition, range) in ranges {
@@ -85,16 +88,22 @@ pub async fn read(client: &Client, ranges: &[(Partition, Range<i64>)], bytes_max
     }
 
     let bytes = bytes_max / by_leader.len().max(1);
-    let reads = by_leader.into_iter().map(|(address, positions)| read_from(client, address, positions, bytes));
+    let reads = by_leader.into_iter().map(|(address, positions)| read_from(sides, side, address, positions, bytes));
     outcomes.extend(join_all(reads).await.into_iter().flatten());
     outcomes
 }
 
-async fn read_from(client: &Client, address: String, positions: Vec<Position>, bytes: usize) -> Outcomes<Chunk> {
+async fn read_from(
+    sides: &Sides,
+    side: Side,
+    address: String,
+    positions: Vec<Position>,
+    bytes: usize,
+) -> Outcomes<Chunk> {
     let limit = |bytes: usize| i32::try_from(bytes.max(1)).unwrap_or(i32::MAX);
     let partition_bytes = limit((bytes / positions.len()).max(PARTITION_BYTES_MIN));
-    let limits = FetchLimits { wait: Duration::ZERO, bytes: limit(bytes), partition_bytes };
-    let mut answers = client.fetch_from(&address, &positions, limits).await.map(BTreeMap::from_iter);
+    let limits = FetchLimits { wait: Duration::ZERO, bytes: limit(bytes), partition_bytes, is_committed: true };
+    let mut answers = sides.client(side).fetch_from(&address, &positions, limits).await.map(BTreeMap::from_iter);
 
     let mut outcomes = Outcomes::new();
     for mut position in positions {
@@ -103,7 +112,10 @@ async fn read_from(client: &Client, address: String, positions: Vec<Position>, b
             Ok(answers) => {
                 let fetched = answers.remove(&key(&partition)).unwrap_or(Err(Error::NoLeader));
                 let chunk = fetched.and_then(|fetched| chunk(&fetched, &mut position));
-                chunk.map_err(|error| fault_at(position.offset, error))
+                chunk.map_err(|error| match error {
+                    Error::Code { code: ErrorCode::ThrottlingQuotaExceeded, .. } => Fault::Throttled(side),
+                    error => fault_at(position.offset, error),
+                })
             }
             Err(error) => Err(Fault::Retry(anyhow!("{error}"))),
         };
@@ -115,6 +127,17 @@ async fn read_from(client: &Client, address: String, positions: Vec<Position>, b
 fn chunk(fetched: &Fetched, position: &mut Position) -> Result<Chunk, Error> {
     let batches = fetched.committed_batches(position)?.into_iter().filter(|batch| batch.header().record_count > 0);
     Ok(Chunk { batches: batches.map(without_producer).collect::<Result<_, _>>()?, next: position.offset })
+}
+
+/// Whether anything but the records of open or aborted transactions lies beyond the last stable offset.
+pub async fn hides_records(client: &Client, partition: &Partition) -> Result<bool, Error> {
+    let Bounds { stable_end, end, .. } = client.extent(&key(partition)).await?;
+    let fetched = client.fetch_partition(&position(partition, stable_end), TRANSACTION_BYTES_MAX, false).await?;
+    let batches = fetched.all_batches()?;
+    let read_to = batches.last().map_or(stable_end, |batch| batch.header().last_offset() + 1);
+    let commits =
+        |batch: &Batch| !batch.header().is_transactional() || Marker::read(batch).is_some_and(|it| it.is_commit);
+    Ok(read_to < end || batches.iter().any(commits))
 }
 
 /// A producer id is valid in only one cluster.

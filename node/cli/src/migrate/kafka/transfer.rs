@@ -1,23 +1,27 @@
 //! Appends the records of one partition to the other side as an ordinary producer: the copy back, and late records.
 //!
 //! Each direction has an idempotent producer, whose id is stored before its first write. The id tells copies from the
-//! records of applications, and lets the broker reject a batch that a killed command has already sent. A record counts
-//! as copied only after it was read back and compared, so resuming is the same step as verifying. If the comparison
-//! fails, the producer is given up: its unverified records then count as an application's, and may be repeated.
+//! records of applications, and lets the broker recognize a batch that is sent again. A record counts as copied only
+//! after it was read back and compared, so resuming is the same step as verifying.
+//!
+//! A batch whose outcome is unknown can be in the leader's log without being readable yet. The broker then rejects any
+//! other batch with its sequence, so exactly that batch is sent again. Only if the broker no longer knows the producer
+//! does a new one take over, and the unverified records may then be repeated.
 
 use std::time::Duration;
 
 use anyhow::anyhow;
 use node_core::migrations::NoteChange;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use wire::kafka::ErrorCode;
 use wire::kafka::batch::{Batch, BatchBuilder};
 
 use super::pairs::{Layout, Pair, Pairs};
 use super::reader::{Backlog, BatchReader};
-use super::sides::{Sides, fault_at, key};
-use crate::client::Error;
+use super::sides::{fault_at, key};
+use super::writer::Writer;
+use crate::client::{Client, Error};
 use crate::migrate::ledger::Ledger;
 use crate::migrate::source::{Bounds, Fault, Moved, Partition, Side, records_of};
 use crate::migrate::{notes, verify};
@@ -27,8 +31,10 @@ use crate::output::warn;
 const BATCH_BYTES: usize = 512 << 10;
 /// How long a partition is copied before its progress is stored.
 const TURN: Duration = Duration::from_millis(500);
-/// How long a batch that was sent earlier may take to become readable.
-const REPLICATION_DELAY: Duration = Duration::from_secs(3);
+/// Bounds the backlog that is read to verify a batch. One turn copies fewer records.
+const REMOVED_COPIES_MAX: usize = 1 << 20;
+/// A checkpoint must stay small. A producer is replaced only after it was idle for a day or so.
+const EARLIER_PRODUCERS_MAX: usize = 16;
 
 /// What the cluster stores about a partition after its cutover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,17 +51,28 @@ pub struct Checkpoint {
 }
 
 /// The progress in one direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flow {
     /// The offset at the origin below which all records are verified at the destination.
     pub copied: i64,
     /// The offset at the destination below which all records were read back.
     pub checked: i64,
-    pub writer: Option<Writer>,
+    #[serde(rename = "writer")]
+    pub producer: Option<Producer>,
+    /// The ids of the producers that were replaced, newest first.
+    #[serde(default)]
+    earlier: Vec<i64>,
+}
+
+impl Flow {
+    /// The producers whose batches at the destination are copies.
+    pub fn producer_ids(&self) -> Vec<i64> {
+        self.producer.iter().map(|producer| producer.id).chain(self.earlier.iter().copied()).collect()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Writer {
+pub struct Producer {
     id: i64,
     epoch: i16,
     /// The sequence of the first record that is not verified.
@@ -68,8 +85,14 @@ impl Checkpoint {
         let end = moved.cutover_end;
         let stored = ledger.record().note(&notes::checkpoint_key(&moved.partition)).map(serde_json::from_str::<Self>);
         let stored = stored.transpose()?.filter(|stored| stored.pairs.cutover_end == end);
-        let flow = Flow { copied: end, checked: end, writer: None };
-        Ok(stored.unwrap_or(Self { pairs: Pairs::new(end), back: flow, late: flow, keeps_source: false, start: 0 }))
+        let flow = Flow { copied: end, checked: end, producer: None, earlier: Vec::new() };
+        let pairs = Pairs::new(end);
+        Ok(stored.unwrap_or(Self { pairs, back: flow.clone(), late: flow, keeps_source: false, start: 0 }))
+    }
+
+    /// The offset at the source from which records can be late.
+    pub fn late_start(&self) -> i64 {
+        self.late.copied.max(self.pairs.last().source)
     }
 
     /// Adds a pair after the copy back has verified `records` more, if both sides have the same records up to there.
@@ -93,18 +116,20 @@ impl Checkpoint {
 
 /// The caller stores `checkpoint` after each turn, also after one that has failed.
 pub struct Transfer<'a> {
-    pub sides: &'a Sides,
-    pub ledger: &'a Ledger,
+    pub writer: Writer<'a>,
     pub partition: &'a Partition,
-    pub to: Side,
     pub checkpoint: Checkpoint,
     /// The number of records that this transfer has verified.
     pub records: u64,
 }
 
-impl Transfer<'_> {
+impl<'a> Transfer<'a> {
     pub fn flow(&mut self) -> &mut Flow {
-        if self.to == Side::Source { &mut self.checkpoint.back } else { &mut self.checkpoint.late }
+        if self.writer.to == Side::Source { &mut self.checkpoint.back } else { &mut self.checkpoint.late }
+    }
+
+    fn destination(&self) -> &'a Client {
+        self.writer.sides.client(self.writer.to)
     }
 
     /// The change that stores the checkpoint.
@@ -112,20 +137,28 @@ impl Transfer<'_> {
         notes::set(notes::checkpoint_key(self.partition), &self.checkpoint)
     }
 
-    /// Copies for one turn. The caller reads `destination` first, so that `origin` covers all that was copied there.
-    pub async fn turn(&mut self, origin: Bounds, destination: Bounds) -> Result<(), Fault> {
-        let flow = *self.flow();
-        if origin.end < flow.copied || destination.end < flow.checked {
+    /// Verifies what was sent earlier, and returns the records that the destination lacks. Writes nothing. The caller
+    /// reads `destination` first, so that `origin` covers all that was copied there.
+    pub async fn resume(&mut self, origin: Bounds, destination: Bounds) -> Result<Backlog<'a>, Fault> {
+        let Flow { copied, checked, .. } = *self.flow();
+        if origin.end < copied || destination.end < checked {
             let reason = "one side has lost records that were already copied: it was truncated or restored";
-            return Err(Fault::Mismatch { offset: flow.copied, reason });
+            return Err(Fault::Mismatch { offset: copied, reason });
         }
-        self.flow().checked = flow.checked.max(destination.start);
-        let reverse = if self.to == Side::Source { self.checkpoint.late } else { self.checkpoint.back };
-        let range = flow.copied.max(origin.start)..origin.stable_end;
-        let batches = BatchReader::new(self.sides.client(self.to.other()), self.partition, range);
-        let mut backlog = Backlog::new(batches, reverse.writer.map(|writer| writer.id));
-        self.read_back(&mut backlog, destination.end).await?;
+        self.flow().checked = checked.max(destination.start);
 
+        let Writer { sides, to, .. } = self.writer;
+        let reverse = if to == Side::Source { &self.checkpoint.late } else { &self.checkpoint.back };
+        let range = copied.max(origin.start)..origin.stable_end;
+        let batches = BatchReader::new(sides.client(to.other()), self.partition, range);
+        let mut backlog = Backlog::new(batches, reverse.producer_ids());
+        self.read_back(&mut backlog, destination.end).await?;
+        Ok(backlog)
+    }
+
+    /// Copies for one turn.
+    pub async fn turn(&mut self, origin: Bounds, destination: Bounds) -> Result<(), Fault> {
+        let mut backlog = self.resume(origin, destination).await?;
         let deadline = Instant::now() + TURN;
         let mut records_max = usize::MAX;
         while Instant::now() < deadline && backlog.get(0).await?.is_some() {
@@ -136,39 +169,43 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    fn advance(&mut self, backlog: &Backlog<'_>, records: i32) {
-        self.records += u64::from(records.unsigned_abs());
+    fn advance(&mut self, backlog: &Backlog<'_>, records: usize) {
+        self.records += records as u64;
         let flow = self.flow();
         flow.copied = backlog.offset();
-        if let Some(writer) = &mut flow.writer {
-            writer.sequence = writer.sequence.wrapping_add(records) & i32::MAX;
+        if let Some(producer) = &mut flow.producer {
+            producer.sequence = producer.sequence.wrapping_add(records as i32) & i32::MAX;
         }
-        if self.to == Side::Source {
-            self.checkpoint.add_pair(records.into());
+        if self.writer.to == Side::Source {
+            self.checkpoint.add_pair(records as i64);
         }
     }
 
     /// Reads the destination up to `end`, and takes the records that have arrived there off the backlog.
     async fn read_back(&mut self, backlog: &mut Backlog<'_>, end: i64) -> Result<(), Fault> {
+        let is_to_source = self.writer.to == Side::Source;
         let from = self.flow().checked;
-        let mut batches = BatchReader::new(self.sides.client(self.to), self.partition, from..end);
+        let mut batches = BatchReader::new(self.destination(), self.partition, from..end);
         while let Some(batch) = batches.next().await? {
             let header = *batch.header();
-            if let Some(writer) = self.flow().writer.filter(|writer| writer.id == header.producer_id) {
-                if header.base_sequence == writer.sequence && take_if_equal(backlog, &batch).await? {
+            if let Some(producer) = self.flow().producer.filter(|producer| producer.id == header.producer_id) {
+                if let Some(records) = take_if_equal(backlog, &batch, producer).await? {
                     self.flow().checked = header.last_offset() + 1;
-                    self.advance(backlog, header.record_count);
+                    self.advance(backlog, records);
                     continue;
                 }
-                if self.to == Side::Source {
-                    // `cutover --late` may have skipped this batch as a copy, although a restored Flotilla lacks it.
+                if is_to_source {
+                    // Flotilla was restored, and lacks the originals. From now on, these copies count as late records.
                     self.checkpoint.late.copied = self.checkpoint.late.copied.min(header.base_offset);
+                    self.checkpoint.back.producer = None;
                 }
-                return Err(self.give_up_writer());
+                return Err(self.replace_producer());
             }
 
             let accepted = self.checkpoint.late.copied;
-            if self.to == Side::Source && !self.checkpoint.keeps_source && header.last_offset() >= accepted {
+            let is_late =
+                header.last_offset() >= accepted && !self.checkpoint.back.earlier.contains(&header.producer_id);
+            if is_to_source && is_late && !self.checkpoint.keeps_source {
                 return Err(Fault::Diverged { offset: header.base_offset.max(accepted) });
             }
             self.flow().checked = header.last_offset() + 1;
@@ -177,9 +214,12 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    fn give_up_writer(&mut self) -> Fault {
-        self.flow().writer = None;
-        let offset = self.flow().copied;
+    fn replace_producer(&mut self) -> Fault {
+        let flow = self.flow();
+        flow.earlier = flow.producer_ids();
+        flow.earlier.truncate(EARLIER_PRODUCERS_MAX);
+        flow.producer = None;
+        let offset = flow.copied;
         let problem = format!("cannot verify the copy of {} from offset {offset}", self.partition);
         warn(format!("{problem}: these records may be repeated"));
         Fault::Retry(anyhow!(problem))
@@ -188,38 +228,53 @@ impl Transfer<'_> {
     /// Sends one batch, and returns the offset after it. Lowers `records_max` until the destination takes the size.
     async fn append(&mut self, backlog: &mut Backlog<'_>, records_max: &mut usize) -> Result<i64, Fault> {
         use ErrorCode::{MessageTooLarge, OutOfOrderSequenceNumber, RecordListTooLarge, UnknownProducerId};
-        let client = self.sides.client(self.to);
-        let writer = self.writer().await?;
+        let producer = self.producer().await?;
+        let mut unconfirmed = None;
         loop {
-            let batch = next_batch(backlog, *records_max).await?.producer(writer.id, writer.epoch, writer.sequence);
+            let batch = next_batch(backlog, unconfirmed.unwrap_or(*records_max)).await?;
+            let batch = batch.producer(producer.id, producer.epoch, producer.sequence);
             let records = batch.len();
             let bytes = batch.build().map_err(|error| fault_at(backlog.offset(), error.into()))?;
-            match client.produce(&self.partition.log, self.partition.index, -1, bytes).await {
+            match Box::pin(self.writer.append(self.partition, bytes)).await? {
                 Ok(offset) if offset >= self.flow().checked => return Ok(offset + records as i64),
                 Err(Error::Code { code: MessageTooLarge | RecordListTooLarge, .. }) if records > 1 => {
                     *records_max = records / 2;
+                    unconfirmed = None;
+                }
+                Err(Error::Code { code: OutOfOrderSequenceNumber, .. }) if unconfirmed.is_none() => {
+                    let Partition { log, index } = self.partition;
+                    let last = self.destination().last_sequence(log, *index, producer.id).await?;
+                    let count = last.map(|last| producer.records_before(last.wrapping_add(1)));
+                    let Some(count @ 1..) = count else { break };
+                    unconfirmed = Some(count);
                 }
                 Ok(_) | Err(Error::Code { code: OutOfOrderSequenceNumber | UnknownProducerId, .. }) => break,
                 Err(error) => return Err(fault_at(backlog.offset(), error)),
             }
         }
 
-        // The broker got a batch that was not read back. That batch is still being replicated, or was deleted.
-        sleep(REPLICATION_DELAY).await;
-        let end = client.extent(&key(self.partition)).await?.end;
+        // The broker has forgotten the producer, or has deleted its last batches, unless those have just arrived.
+        let end = self.destination().extent(&key(self.partition)).await?.end;
         self.read_back(backlog, end).await?;
-        if self.flow().writer == Some(writer) { Err(self.give_up_writer()) } else { Ok(end) }
+        if self.flow().producer == Some(producer) { Err(self.replace_producer()) } else { Ok(end) }
     }
 
-    async fn writer(&mut self) -> Result<Writer, Fault> {
-        if let Some(writer) = self.flow().writer {
-            return Ok(writer);
+    async fn producer(&mut self) -> Result<Producer, Fault> {
+        if let Some(producer) = self.flow().producer {
+            return Ok(producer);
         }
-        let (id, epoch) = self.sides.client(self.to).new_producer_id().await?;
-        let writer = Writer { id, epoch, sequence: 0 };
-        self.flow().writer = Some(writer);
-        self.ledger.save(vec![self.note()]).await.inspect_err(|_| self.flow().writer = None)?;
-        Ok(writer)
+        let (id, epoch) = self.writer.new_producer().await?;
+        let producer = Producer { id, epoch, sequence: 0 };
+        self.flow().producer = Some(producer);
+        self.writer.ledger.save(vec![self.note()]).await.inspect_err(|_| self.flow().producer = None)?;
+        Ok(producer)
+    }
+}
+
+impl Producer {
+    /// The number of unverified records that precede `sequence`. Sequences wrap around.
+    fn records_before(self, sequence: i32) -> usize {
+        (sequence.wrapping_sub(self.sequence) & i32::MAX) as usize
     }
 }
 
@@ -235,19 +290,25 @@ async fn next_batch(backlog: &mut Backlog<'_>, records_max: usize) -> Result<Bat
     Ok(batch)
 }
 
-/// Takes the records of `batch` off the backlog, if the backlog begins with them.
-async fn take_if_equal(backlog: &mut Backlog<'_>, batch: &Batch) -> Result<bool, Fault> {
-    let copies = records_of(batch)?;
-    let count = copies.len();
-    for (index, mut copy) in copies.into_iter().enumerate() {
-        let Some((original, _)) = backlog.get(index).await? else { return Ok(false) };
-        if batch.header().is_log_append_time() {
+/// Takes the records up to the end of `batch` off the backlog if the batch is their copy, and returns their number.
+/// Compaction or retention may have removed some of the copies since, but the sequences show that they have arrived.
+async fn take_if_equal(backlog: &mut Backlog<'_>, batch: &Batch, producer: Producer) -> Result<Option<usize>, Fault> {
+    let header = batch.header();
+    let first = producer.records_before(header.base_sequence);
+    let count = first + header.last_offset_delta as usize + 1;
+    if first > REMOVED_COPIES_MAX || backlog.get(count - 1).await?.is_none() {
+        return Ok(None);
+    }
+    for mut copy in records_of(batch)? {
+        let index = first + (copy.offset - header.base_offset) as usize;
+        let Some((original, _)) = backlog.get(index).await? else { return Ok(None) };
+        if header.is_log_append_time() {
             copy.timestamp_ms = original.timestamp_ms;
         }
         if verify::difference(original.clone(), copy).is_some() {
-            return Ok(false);
+            return Ok(None);
         }
     }
     backlog.take(count);
-    Ok(true)
+    Ok(Some(count))
 }

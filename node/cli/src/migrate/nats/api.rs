@@ -1,16 +1,15 @@
-//! The JetStream API, as far as a migration needs it. Invariant: a list is complete, or the request fails.
+//! The JetStream API, as far as a migration needs it. Invariant: a list names everything, or the request fails.
 
 use anyhow::{Context, Result, ensure};
+use async_nats::Request;
 use model::stream::{RetentionPolicy, StreamLimits};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use wire::nats::Message;
 
 use super::client::Client;
 
 pub const NO_MESSAGE: u32 = 10037;
-pub const NO_STREAM: u32 = 10059;
 /// Flotilla refuses these fields of a stream, and a copy needs neither: it keeps the sequences, and each consumer has
 /// already inherited its limits.
 pub const DROPPED_FIELDS: [&str; 2] = ["first_seq", "consumer_limits"];
@@ -24,6 +23,12 @@ pub struct Refusal {
     pub err_code: u32,
     #[serde(default)]
     description: String,
+}
+
+pub struct Listing<T> {
+    pub online: Vec<T>,
+    /// The names of those whose servers do not respond.
+    pub offline: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -161,21 +166,21 @@ pub fn optional<T>(result: Result<T>, absent: u32) -> Result<Option<T>> {
 impl Client {
     pub async fn call<T: DeserializeOwned>(&self, operation: &str, body: &Value) -> Result<T> {
         let subject = format!("$JS.API.{operation}");
-        let body = body.to_string();
-        let request = Message { subject: &subject, payload: body.as_bytes(), ..Message::default() };
-        decode(&self.pipeline(&[request]).await?[0]).context(subject)
+        decode(&self.request(&subject, Request::new().payload(body.to_string().into())).await?).context(subject)
     }
 
     pub async fn stream(&self, name: &str) -> Result<Stream> {
         self.call(&format!("STREAM.INFO.{name}"), &json!({})).await
     }
 
-    pub async fn streams(&self) -> Result<Vec<Stream>> {
+    pub async fn streams(&self) -> Result<Listing<Stream>> {
         self.list("STREAM.LIST", "streams").await
     }
 
     pub async fn consumers(&self, stream: &str) -> Result<Vec<Consumer>> {
-        self.list(&format!("CONSUMER.LIST.{stream}"), "consumers").await
+        let Listing { online, offline } = self.list(&format!("CONSUMER.LIST.{stream}"), "consumers").await?;
+        ensure!(offline.is_empty(), "these consumers of {stream} do not respond: {}", offline.join(", "));
+        Ok(online)
     }
 
     pub async fn create_stream(&self, original: &Stream) -> Result<Stream> {
@@ -188,21 +193,23 @@ impl Client {
         self.call(&format!("CONSUMER.CREATE.{stream}.{}", original.name), &request).await
     }
 
-    async fn list<T: DeserializeOwned>(&self, operation: &str, field: &str) -> Result<Vec<T>> {
-        let mut all = Vec::new();
+    async fn list<T: DeserializeOwned>(&self, operation: &str, field: &str) -> Result<Listing<T>> {
+        let mut all = Listing { online: Vec::new(), offline: Vec::new() };
         let mut first_total = None;
         loop {
-            let page: Value = self.call(operation, &json!({"offset": all.len()})).await?;
-            ensure!(page["missing"][0].is_null(), "these {field} do not respond: {}", page["missing"]);
+            let listed = all.online.len() + all.offline.len();
+            if first_total.is_some_and(|total| listed as u64 >= total) {
+                return Ok(all);
+            }
+            let page: Value = self.call(operation, &json!({"offset": listed})).await?;
             let total = page["total"].as_u64().context("a list of JetStream has no total")?;
             ensure!(*first_total.get_or_insert(total) == total, "the {field} changed while they were listed");
 
-            let items = Option::<Vec<T>>::deserialize(&page[field])?.unwrap_or_default();
-            ensure!(!items.is_empty() || total == 0, "only {} of {total} {field} were listed", all.len());
-            all.extend(items);
-            if all.len() as u64 >= total {
-                return Ok(all);
-            }
+            let online = Option::<Vec<T>>::deserialize(&page[field])?.unwrap_or_default();
+            let offline = Option::<Vec<String>>::deserialize(&page["missing"])?.unwrap_or_default();
+            ensure!(online.len() + offline.len() > 0 || total == 0, "only {listed} of {total} {field} were listed");
+            all.online.extend(online);
+            all.offline.extend(offline);
         }
     }
 }

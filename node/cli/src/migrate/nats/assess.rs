@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use async_nats::ServerInfo;
 use model::limits::{STREAM_BYTES_MAX, STREAM_BYTES_SPARE};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
-use super::api::{Consumer, DROPPED_FIELDS, Refusal, Stream};
+use super::api::{Consumer, DROPPED_FIELDS, Listing, Refusal, Stream};
 use super::client::Client;
 use crate::client::Credentials;
 use crate::migrate::Context;
 use crate::migrate::args::{Run, is_selected};
 use crate::migrate::assess::{Report, TemporaryNode};
+use crate::migrate::source::Side;
 use crate::migrate::web::SourceApi;
 
 /// The shortest time over which the rate of publishes is measured.
@@ -26,12 +28,11 @@ const READ_REMEDY: &str = "Allow the user to publish to $JS.API.STREAM.LIST and 
 const CONFIG_REMEDY: &str = "Change the configuration at the source, or leave the stream out with --only.";
 
 pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
-    let source = Client::new(context.source.addresses.clone(), context.source.credentials.clone());
+    let source = super::source_client(context);
     let server = source.server_info().await?;
-    let version = server["version"].as_str().unwrap_or("?");
-    let mut report = Report::new(format!("NATS {version} at {}", context.source.addresses.join(",")));
+    let mut report = Report::new(format!("NATS {} at {}", server.version, context.source.addresses.join(",")));
     let node = TemporaryNode::start().await?;
-    let trial = Client::new(vec![node.nats.clone()], Credentials::default());
+    let trial = Client::new(Side::Flotilla, vec![node.nats.clone()], Credentials::default());
 
     check_server(&mut report, &server, &trial.server_info().await?);
     match Box::pin(monitoring(context, run)).await {
@@ -45,13 +46,16 @@ pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
     }
 
     let sampled = Instant::now();
-    let mut streams = match source.streams().await {
-        Ok(streams) => streams,
+    let Listing { online: mut streams, offline } = match source.streams().await {
+        Ok(listing) => listing,
         Err(error) => {
             report.unknown("stream", "*", format!("The streams cannot be listed: {error:#}."), READ_REMEDY);
             return Ok(report);
         }
     };
+    for name in offline.iter().filter(|name| is_selected(&run.only, name)) {
+        report.unknown("stream", name, "It is offline.", "Start its servers, or leave it out with --only.");
+    }
     streams.retain(|stream| is_selected(&run.only, stream.name()));
     for stream in &streams {
         let consumers = source.consumers(stream.name()).await.unwrap_or_else(|error| {
@@ -65,7 +69,7 @@ pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
     }
 
     sleep_until(sampled + SAMPLE_INTERVAL).await;
-    let published = source.streams().await.ok().and_then(|later| published_bytes(&streams, &later));
+    let published = source.streams().await.ok().and_then(|later| published_bytes(&streams, &later.online));
     let usage = &mut report.usage;
     usage.logs = streams.len() as u64;
     usage.partitions = usage.logs;
@@ -88,20 +92,19 @@ fn published_bytes(earlier: &[Stream], later: &[Stream]) -> Option<u64> {
     Some(bytes)
 }
 
-fn check_server(report: &mut Report, server: &Value, flotilla: &Value) {
-    let version = server["version"].as_str().unwrap_or_default().split('.');
-    if version.map_while(|number| number.parse::<u32>().ok()).lt([2, 9]) {
+fn check_server(report: &mut Report, server: &ServerInfo, flotilla: &ServerInfo) {
+    if server.version.split('.').map_while(|number| number.parse::<u32>().ok()).lt([2, 9]) {
         report.blocks("server", "version", "The copy needs nats-server 2.9 or newer.", "Upgrade the source.");
     }
-    let [theirs, ours] = [server, flotilla].map(|info| info["max_payload"].as_u64().unwrap_or(0));
+    let [theirs, ours] = [server, flotilla].map(|info| info.max_payload);
     if theirs > ours {
         let reason = format!("The source accepts messages of {theirs} bytes, and Flotilla's default is {ours}.");
         report.changes("server", "max_payload", reason, "Raise nats.payload_bytes_max, which allows up to 16 MiB.");
     }
-    if server["domain"].is_string() {
+    if server.domain.is_some() {
         report.changes("server", "domain", "Flotilla has no JetStream domains.", "Remove the domain from the clients.");
     }
-    if server["auth_required"] == true {
+    if server.auth_required {
         let remedy = "Create users with passwords, NKeys or certificates, and repeat the dry run for each account.";
         report.unknown("server", "users", "A client cannot read users, permissions or other accounts.", remedy);
     }

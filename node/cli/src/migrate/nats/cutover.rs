@@ -1,15 +1,20 @@
 //! What only a cutover does: it copies the consumers of a stream, and appends the messages of a forgotten publisher.
 //! Invariant: a consumer never continues after a message that it has not finished at the source.
 
+use std::ops::Range;
+
 use anyhow::{Context, Result, ensure};
+use async_nats::{HeaderMap, HeaderName, HeaderValue, Request};
 use node_core::message::BATCH_BYTES_MAX;
 use node_core::message::nats::MESSAGE_ID;
 use serde_json::{Value, json};
 use wire::kafka::batch::Record;
-use wire::nats::{Headers, Message};
 
 use super::Nats;
 use super::api::{Consumer, Stream, decode};
+use crate::migrate::ledger::Ledger;
+use crate::migrate::notes;
+use crate::migrate::source::{Fault, Moved};
 use crate::output::{counted, warn};
 use crate::{post, segment};
 
@@ -69,17 +74,28 @@ impl Nats<'_> {
         Ok(())
     }
 
-    /// Publishes the source's messages from the offset `from` on to Flotilla, and returns their number.
-    pub(super) async fn publish_late(&self, name: &str, from: i64) -> Result<u64> {
+    /// The offsets of the source's messages since the cutover, or since the last late ones.
+    pub(super) async fn late_range(&self, moved: &Moved) -> Result<Range<i64>> {
+        let name = &moved.partition.log;
         let stream = self.source.stream(name).await?;
-        let end = stream.state.end;
-        let remedy = format!("publish the sequences {} to {end} of {name} yourself", from + 1);
-        ensure!(from >= end || !stream.is_indexed(), "a late message could replace a newer one: {remedy}");
-        ensure!(from >= end || stream.config["no_ack"] != true, "the stream confirms no publish: {remedy}");
+        let late = moved.cutover_end.max(stream.state.start())..stream.state.end;
+        let remedy = format!("publish the sequences {} to {} of {name} yourself", late.start + 1, late.end);
+        let refusal = |reason: &str| Fault::Record { offset: late.start, reason: format!("{reason}: {remedy}") };
+        ensure!(late.is_empty() || !stream.is_indexed(), refusal("a late message could replace a newer one"));
+        ensure!(late.is_empty() || stream.config["no_ack"] != true, refusal("the stream confirms no publish"));
+        Ok(late)
+    }
 
+    /// Publishes the late messages to Flotilla, and returns their number.
+    pub(super) async fn publish_late(&self, ledger: &Ledger, moved: &Moved) -> Result<u64> {
+        let name = &moved.partition.log;
+        let mut unread = self.late_range(moved).await?;
         let mut count = 0;
-        let mut unread = from..end;
-        while !unread.is_empty() {
+        loop {
+            ledger.save_changed(vec![notes::set(notes::late_key(&moved.partition), &unread.start)]).await?;
+            if unread.is_empty() {
+                return Ok(count);
+            }
             for batch in self.source.take(name, &mut unread).await?.batches {
                 for record in batch.records(BATCH_BYTES_MAX)? {
                     self.publish(name, record?).await?;
@@ -87,27 +103,33 @@ impl Nats<'_> {
                 }
             }
         }
-        Ok(count)
     }
 
     async fn publish(&self, stream: &str, record: Record) -> Result<()> {
         let sequence = record.offset + 1;
-        let mut headers = Headers::default().with("Nats-Expected-Stream", stream);
+        let mut headers = HeaderMap::new();
+        headers.insert("Nats-Expected-Stream", stream);
         // With an id, a repeated command stores no second copy within the duplicate window.
         if !record.headers.names().any(|name| name == MESSAGE_ID.as_bytes()) {
-            headers = headers.with(MESSAGE_ID, format!("flotilla-late-{sequence}-{}", record.timestamp_ms));
+            headers.insert(MESSAGE_ID, format!("flotilla-late-{sequence}-{}", record.timestamp_ms));
         }
         // The source has already checked the publisher's conditions.
         let is_condition = |name: &[u8]| name.starts_with(b"Nats-Expected-") || name.starts_with(b"Nats-Batch-");
         for header in record.headers.filter(|header| !is_condition(&header.key)) {
-            headers = headers.with_line(&header.key, header.value.as_deref());
+            let name = String::from_utf8_lossy(&header.key);
+            let value = HeaderValue::from_lossy(&String::from_utf8_lossy(&header.value.unwrap_or_default()));
+            match name.parse::<HeaderName>() {
+                Ok(name) => headers.append(name, value),
+                Err(_) => {
+                    warn(format!("{stream}: sequence {sequence} loses its header with the invalid name {name:?}"))
+                }
+            }
         }
 
         let subject = str::from_utf8(record.key.as_deref().unwrap_or_default())?;
-        let payload = record.value.as_deref().unwrap_or_default();
-        let message = Message { subject, reply: "", headers: &headers.build(), payload };
-        let responses = self.flotilla.pipeline(&[message]).await?;
-        let stored: Value = decode(&responses[0]).with_context(|| format!("cannot append sequence {sequence}"))?;
+        let request = Request::new().headers(headers).payload(record.value.unwrap_or_default());
+        let response = self.flotilla.request(subject, request).await?;
+        let stored: Value = decode(&response).with_context(|| format!("cannot append sequence {sequence}"))?;
         ensure!(stored["stream"] == stream, "a subscriber of {subject} answered before the stream {stream}");
         Ok(())
     }

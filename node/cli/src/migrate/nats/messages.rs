@@ -6,15 +6,15 @@ use std::ops::Range;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use futures::future::join_all;
 use node_core::message::nats::record_headers;
 use node_core::message::{ENVELOPE, marked};
 use serde::Deserialize;
 use serde_json::json;
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder};
-use wire::nats::Message;
 
-use super::api::{NO_MESSAGE, decode, optional};
+use super::api::{NO_MESSAGE, optional};
 use super::client::Client;
 use crate::migrate::source::{Chunk, Fault, Side};
 
@@ -129,17 +129,14 @@ impl Client {
     /// Asks for the next message from each of `window` offsets, and adds those below `end` to the chunk.
     async fn extend(&self, stream: &str, chunk: &mut Chunk, window: usize, end: i64) -> Result<(), Fault> {
         let offsets = (chunk.next..end).take(window);
-        let subject = format!("$JS.API.STREAM.MSG.GET.{stream}");
-        let body = |offset: i64| json!({"seq": offset + 1, "next_by_subj": ">"}).to_string();
-        let bodies: Vec<String> = offsets.clone().map(body).collect();
-        let request = Message { subject: &subject, ..Message::default() };
-        let requests: Vec<_> = bodies.iter().map(|body| Message { payload: body.as_bytes(), ..request }).collect();
+        let operation = format!("STREAM.MSG.GET.{stream}");
+        let get = async |offset: i64| self.call(&operation, &json!({"seq": offset + 1, "next_by_subj": ">"})).await;
 
-        for (offset, response) in offsets.zip(self.pipeline(&requests).await?) {
+        for (offset, response) in offsets.clone().zip(join_all(offsets.map(get)).await) {
             if offset < chunk.next {
                 continue;
             }
-            let Some(Found { message }) = optional(decode(&response), NO_MESSAGE)? else {
+            let Some(Found { message }) = optional(response, NO_MESSAGE)? else {
                 self.check_empty(stream, offset..end).await?;
                 chunk.next = end;
                 break;

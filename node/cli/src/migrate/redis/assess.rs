@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use bytes::Bytes;
 use model::limits::{CURSOR_NAME_BYTES_MAX, NAME_BYTES_MAX, NAMED_CURSORS_MAX, STREAM_BYTES_MAX, STREAM_BYTES_SPARE};
 use model::stream::Id;
 use wire::resp::{COMMANDS, shown};
 
-use super::client::{Client, Command, PAGE};
+use super::client::Client;
 use super::read::{Entries, Entry, consumers, describe};
 use super::replies::ValueExt;
+use super::server::Command;
 use super::streams::ENTRY_BYTES_MAX;
 use crate::migrate::args::is_selected;
 use crate::migrate::assess::Report;
@@ -26,13 +28,16 @@ const GRANT: &str = "Give the source user +@read +@connection +info +config|get 
 const KEEP_REDIS: &str = "Keep a Redis server for these clients, or change them.";
 
 pub async fn assess(source: &mut Client, url: &str, only: &[String]) -> Result<Report> {
-    source.call(Command::new("PING")).await?;
+    let omitted = source.primaries().await?.omitted.clone();
     let info = info(source).await;
-    let version = info.as_ref().ok().and_then(|info| info.get("redis_version"));
-    let mut report = Report::new(format!("Redis {} at {url}", version.map_or("of unknown version", String::as_str)));
+    let version = info.iter().flatten().find(|(name, _)| name == "redis_version").map(|(_, version)| version.as_str());
+    let mut report = Report::new(format!("Redis {} at {url}", version.unwrap_or("of unknown version")));
     match info {
         Ok(info) => info.iter().for_each(|(name, value)| judge_info(&mut report, name, value, &source.database)),
         Err(error) => report.unknown("server", "commands", error, GRANT),
+    }
+    if let Some(omitted) = omitted {
+        report.unknown("server", "other primaries", omitted, "Name all primaries in the URL.");
     }
     if let Err(error) = streams(source, only, &mut report).await {
         report.unknown("server", "streams", error, GRANT);
@@ -41,14 +46,14 @@ pub async fn assess(source: &mut Client, url: &str, only: &[String]) -> Result<R
         report.unknown("server", "types of keys", error, GRANT);
     }
 
-    match source.call(Command::new("PUBSUB CHANNELS")).await.and_then(|reply| reply.strings()) {
+    match strings(source, Command::new("PUBSUB CHANNELS")).await {
         Ok(channels) => channels.iter().for_each(|name| {
             report.together([format!("channel {}", shown(name))], "Publishers and subscribers move together.");
         }),
         Err(error) => report.unknown("server", "channels", error, GRANT),
     }
-    match source.call(Command::new("CONFIG GET notify-keyspace-events")).await.and_then(|reply| reply.at(1)?.bytes()) {
-        Ok(events) if events.is_empty() => {}
+    match strings(source, Command::new("CONFIG GET").arg("notify-keyspace-events")).await {
+        Ok(settings) if settings.iter().skip(1).step_by(2).all(Bytes::is_empty) => {}
         Ok(_) => report.blocks("server", "keyspace notifications", "Flotilla does not send them.", KEEP_REDIS),
         Err(error) => report.unknown("server", "keyspace notifications", error, GRANT),
     }
@@ -56,18 +61,24 @@ pub async fn assess(source: &mut Client, url: &str, only: &[String]) -> Result<R
     Ok(report)
 }
 
-async fn info(source: &mut Client) -> Result<BTreeMap<String, String>> {
-    let bytes = source.call(Command::new("INFO all")).await?.bytes()?;
-    let text = String::from_utf8_lossy(&bytes);
+/// The lists of all primaries, one after the other.
+async fn strings(source: &mut Client, command: Command) -> Result<Vec<Bytes>> {
+    let lists: Result<Vec<_>> = source.call_each(command).await?.iter().map(ValueExt::strings).collect();
+    Ok(lists?.concat())
+}
+
+/// The names and values in the INFO of all primaries.
+async fn info(source: &mut Client) -> Result<Vec<(String, String)>> {
+    let mut text = String::new();
+    for reply in source.call_each(Command::new("INFO").arg("all")).await? {
+        text += &String::from_utf8_lossy(&reply.bytes()?);
+    }
     Ok(text.lines().filter_map(|line| line.split_once(':')).map(|(name, value)| (name.into(), value.into())).collect())
 }
 
 fn judge_info(report: &mut Report, name: &str, value: &str, database: &str) {
     if let Some(command) = name.strip_prefix("cmdstat_").filter(|_| !value.starts_with("calls=0,")) {
         judge_command(report, command);
-    } else if name == "cluster_enabled" && value == "1" {
-        let reason = "This server is one node of a Redis Cluster.";
-        report.unknown("server", "other primaries", reason, "Assess and migrate each primary as a source of its own.");
     } else if let Some(Ok(number)) = name.strip_prefix("db").map(str::parse::<u32>) {
         if number != database.parse::<u32>().unwrap_or(0) {
             report.unknown("database", number, "The URL names another database.", "Append /NUMBER to the URL.");
@@ -170,15 +181,14 @@ async fn stream(source: &mut Client, key: &str, report: &mut Report) -> Result<(
 
 async fn other_keys(source: &mut Client, only: &[String], report: &mut Report) -> Result<()> {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
-    let mut cursor = Some(bytes::Bytes::from("0"));
-    while let Some(current) = cursor {
-        let reply = source.call(Command::new("SCAN").arg(current).arg("COUNT").text(PAGE)).await?;
-        let keys = reply.at(1)?.strings()?.into_iter().filter(|key| is_selected(only, &String::from_utf8_lossy(key)));
-        for kind in source.pipeline(&Vec::from_iter(keys.map(|key| Command::new("TYPE").arg(key)))).await? {
+    let count = async |source: &mut Client, mut keys: Vec<Bytes>| {
+        keys.retain(|key| is_selected(only, &String::from_utf8_lossy(key)));
+        for kind in source.read(&Vec::from_iter(keys.iter().map(|key| Command::new("TYPE").arg(key)))).await? {
             *counts.entry(shown(&kind.bytes()?)).or_default() += 1;
         }
-        cursor = Some(reply.at(0)?.bytes()?).filter(|next| next != "0");
-    }
+        Ok(())
+    };
+    source.scan("*", None, count).await?;
 
     for (kind, count) in counts {
         match kind.as_str() {

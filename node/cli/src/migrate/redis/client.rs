@@ -1,80 +1,27 @@
-//! A RESP2 client for either side of a migration. Invariants: a command is never resent, a failed call drops the
-//! connection, and an error never contains a password or a value.
+//! Sends each command to the server that has its key, on either side of a migration.
+//! Invariants: only [`Client::write`] changes a server. After any failure, the primaries are found again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
-use bytes::{Bytes, BytesMut};
-use node_core::seams::Stream;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use wire::resp::{Value, ValueDecoder, put_array, put_bulk, shown};
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use redis::Value;
+use tokio::time::{Instant, sleep_until};
+use wire::resp::{shown, slot};
 
+use super::primaries::Primaries;
 use super::replies::ValueExt;
+use super::server::{Command, Server, Transient};
 use crate::client::Credentials;
 use crate::migrate::source::Side;
+use crate::migrate::way_back::RemovalPermit;
 
 /// The most commands in one pipeline, and the most rows in one reply.
 pub const PAGE: usize = 1_000;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-const REPLY_BYTES_MAX: usize = 1 << 30;
-const READ_BYTES: usize = 64 << 10;
-/// The last two errors occur while a server still runs the commands of an interrupted copy.
-const TRANSIENT_ERRORS: [&str; 5] =
-    ["TRYAGAIN", "LOADING", "BUSY ", "BUSYGROUP", "ERR The ID specified in XADD is equal or smaller"];
-
-/// A failure after which the whole step can be repeated.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Transient(String);
-
-/// `reply` is the server's error, and `message` what the operator is told.
-fn rejection(reply: &str, message: String) -> anyhow::Error {
-    let is_transient = TRANSIENT_ERRORS.iter().any(|start| reply.starts_with(start));
-    if is_transient { Transient(message).into() } else { anyhow!(message) }
-}
-
-/// Repeats a step after [`Transient`] failures, until `limit` has passed since the first of them.
-pub async fn retry<T>(limit: Duration, mut step: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let mut first_failure = None;
-    loop {
-        match Box::pin(step()).await {
-            Err(error)
-                if error.is::<Transient>() && first_failure.get_or_insert_with(Instant::now).elapsed() < limit =>
-            {
-                crate::output::warn(format!("{error:#}; trying again"));
-                sleep(RETRY_DELAY).await;
-            }
-            result => return result,
-        }
-    }
-}
-
-pub struct Command(Vec<Bytes>);
-
-impl Command {
-    /// `words` are separated by spaces.
-    pub fn new(words: &'static str) -> Self {
-        Self(words.split(' ').map(Bytes::from).collect())
-    }
-
-    pub fn arg(mut self, word: impl AsRef<[u8]>) -> Self {
-        self.0.push(Bytes::copy_from_slice(word.as_ref()));
-        self
-    }
-
-    pub fn text(self, word: impl ToString) -> Self {
-        self.arg(word.to_string())
-    }
-
-    fn summary(&self) -> String {
-        let count = if self.0[0].starts_with(b"X") { 3 } else { 2 };
-        self.0.iter().take(count).map(|word| shown(word)).collect::<Vec<_>>().join(" ")
-    }
-}
+const READS: [&str; 9] =
+    ["EXISTS", "GET", "PTTL", "TYPE", "XINFO CONSUMERS", "XINFO GROUPS", "XINFO STREAM", "XPENDING", "XRANGE"];
+pub const REMOVALS: [&str; 3] = ["DEL", "XDEL", "XTRIM"];
 
 pub struct Client {
     pub side: Side,
@@ -86,125 +33,170 @@ pub struct Client {
     pub rate: Option<u64>,
     addresses: Vec<String>,
     credentials: Credentials,
-    stream: Option<Stream>,
+    primaries: Option<Primaries>,
 }
 
 impl Client {
     pub fn new(side: Side, addresses: Vec<String>, credentials: Credentials) -> Self {
         let name = if side == Side::Source { "Redis" } else { "Flotilla" };
-        Self { side, name, database: String::new(), rate: None, addresses, credentials, stream: None }
+        Self { side, name, database: String::new(), rate: None, addresses, credentials, primaries: None }
+    }
+
+    /// Connects, unless the client is connected.
+    pub async fn primaries(&mut self) -> Result<&mut Primaries> {
+        let primaries = match self.primaries.take() {
+            Some(primaries) => primaries,
+            None if self.side == Side::Flotilla => Primaries::of(Box::pin(self.any_node()).await?),
+            None => {
+                let open =
+                    async |address: &str| Server::open(self.name, address, &self.credentials, &self.database).await;
+                Box::pin(Primaries::find(&self.addresses, open)).await?
+            }
+        };
+        Ok(self.primaries.insert(primaries))
+    }
+
+    /// A primary that has become a replica still serves reads on an old connection.
+    pub fn disconnect(&mut self) {
+        self.primaries = None;
     }
 
     pub async fn call(&mut self, command: Command) -> Result<Value> {
-        self.pipeline(&[command]).await?.pop().context("the reply is missing")
+        Ok(self.read(&[command]).await?.remove(0))
     }
 
-    /// Fails if any reply is an error. Later commands may have run nevertheless.
-    pub async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Value>> {
+    pub async fn read(&mut self, commands: &[Command]) -> Result<Vec<Value>> {
+        ensure!(commands.iter().all(|command| READS.contains(&command.verb)), "a command is not known as a read");
+        self.send(commands).await
+    }
+
+    /// Later commands may run although one fails.
+    pub async fn write(&mut self, commands: &[Command], permit: Option<&RemovalPermit>) -> Result<Vec<Value>> {
+        check_permit(commands, permit)?;
+        self.send(commands).await
+    }
+
+    /// Like [`Self::write`], in a transaction. A Redis Cluster needs one for each slot.
+    pub async fn write_together(&mut self, commands: &[Command], permit: Option<&RemovalPermit>) -> Result<()> {
+        check_permit(commands, permit)?;
+        self.transaction(commands, "EXEC").await
+    }
+
+    /// Redis checks the permission for a command when it queues the command, so this changes nothing.
+    pub async fn check_may_write(&mut self, commands: &[Command]) -> Result<()> {
+        self.transaction(commands, "DISCARD").await
+    }
+
+    /// Sends a command without a key to every primary.
+    pub async fn call_each(&mut self, command: Command) -> Result<Vec<Value>> {
         let mut replies = Vec::new();
-        for page in commands.chunks(PAGE) {
-            let mut stream = match self.stream.take() {
-                Some(stream) => stream,
-                None => Box::pin(self.connect()).await?,
-            };
-            for (command, reply) in page.iter().zip(self.exchange(&mut stream, page).await?) {
-                if let Value::Error(error) = reply {
-                    return Err(rejection(&error, format!("{} rejected {}: {error}", self.name, command.summary())));
-                }
-                replies.push(reply);
-            }
-            self.stream = Some(stream);
+        for index in 0..self.primaries().await?.servers.len() {
+            replies.extend(self.send_to(index, &[&command]).await?);
         }
         Ok(replies)
-    }
-
-    /// Queues the commands after MULTI, which checks their permissions. `ending` is EXEC or DISCARD.
-    pub async fn transaction(&mut self, commands: &[Command], ending: &'static str) -> Result<()> {
-        // The commands would run at once behind a rejected MULTI, so its reply must come first.
-        self.call(Command::new("MULTI")).await?;
-        self.pipeline(commands).await?;
-        self.call(Command::new(ending)).await.map(drop)
     }
 
     /// The keys of one type that match the pattern.
     pub async fn keys(&mut self, pattern: &str, kind: &str) -> Result<BTreeSet<Bytes>> {
         let mut keys = BTreeSet::new();
-        let mut cursor = Bytes::from("0");
-        loop {
-            let scan = Command::new("SCAN").arg(&cursor).arg("MATCH").arg(pattern).arg("COUNT").text(PAGE);
-            let reply = self.call(scan.arg("TYPE").arg(kind)).await?;
-            keys.extend(reply.at(1)?.strings()?);
-            cursor = reply.at(0)?.bytes()?;
-            if cursor == "0" {
-                return Ok(keys);
-            }
-        }
+        self.scan(pattern, Some(kind), async |_, page| {
+            keys.extend(page);
+            Ok(())
+        })
+        .await?;
+        Ok(keys)
     }
 
-    async fn connect(&mut self) -> Result<Stream> {
+    /// Passes the keys to `visit` page by page. A key can be passed twice.
+    pub async fn scan(
+        &mut self,
+        pattern: &str,
+        kind: Option<&str>,
+        mut visit: impl AsyncFnMut(&mut Self, Vec<Bytes>) -> Result<()>,
+    ) -> Result<()> {
+        for index in 0..self.primaries().await?.servers.len() {
+            let mut cursor = Some(Bytes::from("0"));
+            while let Some(current) = cursor {
+                let scan = Command::new("SCAN").arg(current).arg("MATCH").arg(pattern).arg("COUNT").text(PAGE);
+                let scan = kind.into_iter().fold(scan, |scan, kind| scan.arg("TYPE").arg(kind));
+                let reply = self.send_to(index, &[&scan]).await?.remove(0);
+                visit(self, reply.at(1)?.strings()?).await?;
+                cursor = Some(reply.at(0)?.bytes()?).filter(|next| next != "0");
+            }
+        }
+        Ok(())
+    }
+
+    async fn any_node(&mut self) -> Result<Server> {
         let mut failures = Vec::new();
         for address in self.addresses.clone() {
             self.addresses.rotate_left(1);
-            match timeout(CONNECT_TIMEOUT, self.credentials.dial(&address)).await {
-                Ok(Ok(stream)) => return self.log_in(stream).await,
-                Ok(Err(error)) => failures.push(format!("{address}: {error}")),
-                Err(_) => failures.push(format!("{address}: no response within {CONNECT_TIMEOUT:?}")),
-            }
+            let mut server = match Server::open(self.name, &address, &self.credentials, "").await {
+                Err(error) if error.is::<Transient>() => {
+                    failures.push(error.to_string());
+                    continue;
+                }
+                server => server?,
+            };
+            let info = server.call(Command::new("INFO")).await?.bytes()?;
+            let is_flotilla = String::from_utf8_lossy(&info).contains("flotilla_version");
+            ensure!(is_flotilla, "the target is not Flotilla: check --target");
+            return Ok(server);
         }
-        Err(Transient(format!("cannot connect to {} at {}", self.name, failures.join("; "))).into())
+        Err(Transient(failures.join("; ")).into())
     }
 
-    async fn log_in(&mut self, mut stream: Stream) -> Result<Stream> {
-        if let Some((user, password)) = &self.credentials.login()? {
-            let auth = Command::new("AUTH").arg(if user.is_empty() { "default" } else { user }).arg(password.text());
-            if let [Value::Error(error)] = &self.exchange(&mut stream, &[auth]).await?[..] {
-                // The server's text may repeat the arguments.
-                let message = format!("{} rejected the login: check the user and the password", self.name);
-                return Err(rejection(error, message));
-            }
-        }
-        if !self.database.is_empty() {
-            let select = Command::new("SELECT").arg(&self.database);
-            if let [Value::Error(error)] = &self.exchange(&mut stream, &[select]).await?[..] {
-                bail!("{} rejected the database number in the URL: {error}", self.name);
-            }
-        }
-        Ok(stream)
+    async fn owner(&mut self, command: &Command) -> Result<usize> {
+        let key = command.key();
+        let omitted = || format!("the key {} is in slot {}, which this migration omits", shown(key), slot(key));
+        self.primaries().await?.owner(key).with_context(omitted)
     }
 
-    async fn exchange(&mut self, stream: &mut Stream, commands: &[Command]) -> Result<Vec<Value>> {
-        let name = self.name;
-        let lost = |error: std::io::Error| Transient(format!("the connection to {name} failed: {error}"));
-        let silent = |_| Transient(format!("{name} did not respond within {SILENCE_TIMEOUT:?}"));
-        let mut output = Vec::new();
-        for Command(words) in commands {
-            put_array(&mut output, words.len());
-            words.iter().for_each(|word| put_bulk(&mut output, word));
+    /// Returns the replies in the order of the commands.
+    async fn send(&mut self, commands: &[Command]) -> Result<Vec<Value>> {
+        let mut by_server = BTreeMap::<usize, Vec<usize>>::new();
+        for (place, command) in commands.iter().enumerate() {
+            by_server.entry(self.owner(command).await?).or_default().push(place);
         }
-        timeout(SILENCE_TIMEOUT, stream.write_all(&output)).await.map_err(silent)?.map_err(lost)?;
-        timeout(SILENCE_TIMEOUT, stream.flush()).await.map_err(silent)?.map_err(lost)?;
+        let mut replies = BTreeMap::new();
+        for (index, places) in by_server {
+            for page in places.chunks(PAGE) {
+                let commands = Vec::from_iter(page.iter().map(|place| &commands[*place]));
+                replies.extend(page.iter().copied().zip(self.send_to(index, &commands).await?));
+            }
+        }
+        Ok(replies.into_values().collect())
+    }
 
+    async fn transaction(&mut self, commands: &[Command], ending: &'static str) -> Result<()> {
+        let is_cluster = self.primaries().await?.servers.iter().any(|server| server.is_in_cluster);
+        for together in commands.chunk_by(|one, next| !is_cluster || slot(one.key()) == slot(next.key())) {
+            let index = self.owner(&together[0]).await?;
+            // The commands would run at once behind a rejected MULTI, so its reply must come first.
+            self.send_to(index, &[&Command::new("MULTI")]).await?;
+            for page in together.chunks(PAGE) {
+                self.send_to(index, &Vec::from_iter(page)).await?;
+            }
+            self.send_to(index, &[&Command::new(ending)]).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_to(&mut self, index: usize, commands: &[&Command]) -> Result<Vec<Value>> {
         let began = Instant::now();
-        let mut received = 0;
-        let mut input = BytesMut::new();
-        let mut decoder = ValueDecoder::default();
-        let mut replies = Vec::new();
-        while replies.len() < commands.len() {
-            let reply = decoder.next(&mut input, REPLY_BYTES_MAX);
-            if let Some(reply) = reply.with_context(|| format!("cannot read from {name}: check its port and TLS"))? {
-                replies.push(reply);
-                continue;
-            }
-            input.reserve(READ_BYTES);
-            match timeout(SILENCE_TIMEOUT, stream.read_buf(&mut input)).await.map_err(silent)?.map_err(lost)? {
-                0 => return Err(Transient(format!("{name} closed the connection")).into()),
-                count => received += count,
-            }
-        }
-
+        let mut primaries = self.primaries.take().context("the connection is closed")?;
+        let replies = Box::pin(primaries.servers[index].send(commands.iter().copied())).await?;
+        self.primaries = Some(primaries);
         if let Some(rate) = self.rate {
-            sleep_until(began + Duration::from_secs_f64(received as f64 / rate as f64)).await;
+            let bytes: usize = replies.iter().map(ValueExt::size).sum();
+            sleep_until(began + Duration::from_secs_f64(bytes as f64 / rate as f64)).await;
         }
         Ok(replies)
     }
+}
+
+fn check_permit(commands: &[Command], permit: Option<&RemovalPermit>) -> Result<()> {
+    let removes = commands.iter().any(|command| REMOVALS.contains(&command.verb));
+    ensure!(permit.is_some() || !removes, "a removal has no permit");
+    Ok(())
 }

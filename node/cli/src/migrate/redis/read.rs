@@ -1,14 +1,16 @@
 //! Reads a stream, its groups and its entries from either side. Only one page of entries is in memory at a time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use anyhow::Result;
 use bytes::Bytes;
 use model::stream::Id;
-use wire::resp::Value;
+use redis::Value;
 
-use super::client::{Client, Command, PAGE};
+use super::client::{Client, PAGE};
 use super::replies::ValueExt;
+use super::server::Command;
 
 const PAGE_BYTES: usize = 1 << 20;
 const FIRST_PAGE: usize = 16;
@@ -23,6 +25,13 @@ pub struct StreamInfo {
     pub added: Option<i64>,
     pub last_deleted: Id,
     pub groups: BTreeMap<Bytes, GroupInfo>,
+}
+
+impl StreamInfo {
+    /// No entry after this id was trimmed or deleted.
+    pub fn last_removed(&self) -> Id {
+        self.first.and_then(Id::previous).unwrap_or(self.last).max(self.last_deleted)
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -102,6 +111,17 @@ pub async fn pending(client: &mut Client, key: &str, group: &[u8]) -> Result<BTr
         }
     }
     Ok(pending)
+}
+
+/// A hash of the entries up to `last`. A build with another hash function only sees a change where there is none.
+pub async fn fingerprint(client: &mut Client, key: &str, last: Id) -> Result<u64> {
+    let mut hasher = DefaultHasher::new();
+    let mut entries = Entries::after(key, Id::ZERO);
+    while let Some(id) = entries.peek(client).await?.filter(|id| *id <= last) {
+        let fields = entries.take(client, id).await?.map(|entry| entry.fields);
+        (id.ms, id.seq, fields).hash(&mut hasher);
+    }
+    Ok(hasher.finish())
 }
 
 /// The entries of a stream in order.

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use model::stream::Id;
-use wire::resp::Value;
+use redis::Value;
 
 const UNEXPECTED: &str = "the server sent an unexpected reply: the source must be Redis 6.2 or newer";
 
@@ -11,6 +11,8 @@ pub trait ValueExt {
     fn list(&self) -> Result<&[Value]>;
     fn bytes(&self) -> Result<Bytes>;
     fn integer(&self) -> Result<i64>;
+    /// About the bytes that the server has sent.
+    fn size(&self) -> usize;
 
     fn at(&self, index: usize) -> Result<&Value> {
         self.list()?.get(index).context(UNEXPECTED)
@@ -22,7 +24,7 @@ pub trait ValueExt {
 
     /// Looks in a list of alternating names and values.
     fn field(&self, name: &str) -> Result<&Value> {
-        let found = self.list()?.chunks(2).find(|pair| matches!(&pair[0], Value::String(text) if text == name));
+        let found = self.list()?.chunks(2).find(|pair| pair[0].bytes().is_ok_and(|text| text == name));
         found.and_then(|pair| pair.get(1)).context(UNEXPECTED)
     }
 
@@ -40,12 +42,24 @@ impl ValueExt for Value {
     }
 
     fn bytes(&self) -> Result<Bytes> {
-        let Value::String(bytes) = self else { bail!(UNEXPECTED) };
-        Ok(bytes.clone())
+        match self {
+            Value::BulkString(bytes) => Ok(Bytes::copy_from_slice(bytes)),
+            Value::SimpleString(text) => Ok(text.clone().into()),
+            _ => bail!(UNEXPECTED),
+        }
     }
 
     fn integer(&self) -> Result<i64> {
-        let Value::Integer(number) = self else { bail!(UNEXPECTED) };
+        let Value::Int(number) = self else { bail!(UNEXPECTED) };
         Ok(*number)
+    }
+
+    fn size(&self) -> usize {
+        const FRAMING_BYTES: usize = 6;
+        match self {
+            Value::BulkString(bytes) => FRAMING_BYTES + bytes.len(),
+            Value::Array(elements) => FRAMING_BYTES + elements.iter().map(Self::size).sum::<usize>(),
+            _ => FRAMING_BYTES,
+        }
     }
 }

@@ -5,22 +5,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use model::stream::Id;
-use node_core::migrations::NoteChange;
+use node_core::migrations::{Migration, NoteChange};
 use tokio::time::{Instant, sleep};
 use wire::resp::{Glob, shown};
 
-use super::client::{Client, Command, retry};
-use super::read::{StreamInfo, consumers, describe};
-use super::record::{self, STREAM, STRINGS, StreamNote, StringsNote};
-use super::streams::{BothWritten, StreamCopy};
-use super::strings::{self, Fingerprint};
+use super::client::{Client, REMOVALS};
+use super::primaries::{Slots, ranges};
+use super::read::{StreamInfo, consumers, describe, fingerprint};
+use super::record::{self, LeftStream, STREAM, STRINGS, StreamNote, StringsNote, topic_of};
+use super::server::{Command, retry};
+use super::step::{ALREADY_MOVED, BothWritten, Step};
+use super::streams::StreamCopy;
+use super::strings::{self, Fingerprint, Selection};
 use super::{Results, report_without};
 use crate::migrate::args::{Move, is_selected};
-use crate::migrate::ledger::Ledger;
-use crate::migrate::notes;
+use crate::migrate::late::LateRange;
+use crate::migrate::ledger::{Ledger, Topics};
 use crate::migrate::source::Side;
+use crate::migrate::{notes, way_back};
+use crate::output::{self, warn};
 
 const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
@@ -32,6 +37,8 @@ pub struct Switch<'a> {
     pub destination: Client,
     pub set: &'a Move,
     pub ledger: &'a Ledger,
+    /// The cluster's other migrations.
+    pub others: Vec<Migration>,
 }
 
 impl Switch<'_> {
@@ -44,23 +51,58 @@ impl Switch<'_> {
         }
         let states = retry(timeout, async || self.await_quiet(&streams).await).await?;
 
+        let topics = self.ledger.topics().await?;
         let mut results = Results::new();
-        let mut changes = Vec::new();
-        for (key, mut note) in streams.clone() {
-            let moved = retry(timeout, async || self.move_stream(&key, states[&key].as_ref(), &mut note).await).await;
+        let mut notes = streams.clone();
+        let mut copies = States::new();
+        for (key, note) in &mut notes {
+            let moved = retry(timeout, async || self.move_stream(key, states[key].as_ref(), note, &topics).await).await;
             results.insert(format!("stream {key}"), moved.with_context(|| format!("stream {key}"))?);
-            note.side = self.destination.side;
-            changes.push(notes::set(format!("{STREAM}{key}"), &note));
+            if note.side != self.destination.side {
+                copies.insert(key.clone(), retry(timeout, async || describe(&mut self.destination, key).await).await?);
+            }
         }
+        let mut changes = Vec::new();
         for pattern in &self.set.strings {
             let result = retry(timeout, async || self.move_strings(pattern, &mut changes).await).await?;
             results.insert(format!("strings {pattern}"), result);
         }
 
-        let is_unchanged = retry(timeout, async || self.states(&streams).await).await? == states;
-        ensure!(is_unchanged, "a stream changed during the copy: stop its clients, and try again");
+        for (client, expected) in [(&mut self.origin, &states), (&mut self.destination, &copies)] {
+            client.disconnect();
+            let is_unchanged = retry(timeout, async || describe_all(client, expected.keys()).await).await? == *expected;
+            let side = client.name;
+            ensure!(is_unchanged, "a stream changed in {side} during the copy, by a client or a failover: try again");
+        }
+        let topics = self.ledger.topics().await?;
+        for (key, mut note) in notes {
+            if copies.contains_key(&key) {
+                note.side = self.destination.side;
+                note.topic = topics.id(&topic_of(&key));
+            }
+            changes.push(notes::set(format!("{STREAM}{key}"), &note));
+        }
         self.ledger.report(changes, Some(report_without(&self.ledger.record(), &results))).await?;
         Ok(results)
+    }
+
+    /// What `--late` would append.
+    pub async fn find_late(mut self) -> Result<Vec<LateRange>> {
+        let topics = self.ledger.topics().await?;
+        let mut late = Vec::new();
+        for (key, mut note) in self.select().await? {
+            let Some(stream) = describe(&mut self.origin, &key).await? else { continue };
+            let mut copy = self.copy(&key);
+            if let Step::Conflict(_, after) = copy.next_step(&stream, &mut note, &topics).await? {
+                let runs = copy.find_late(&note, after).await?;
+                late.extend(runs.into_iter().map(|(first, last)| LateRange::new(&key, first, last)));
+            }
+        }
+        Ok(late)
+    }
+
+    fn copy<'s>(&'s mut self, key: &'s str) -> StreamCopy<'s> {
+        StreamCopy { origin: &mut self.origin, destination: &mut self.destination, key, ledger: self.ledger }
     }
 
     async fn select(&mut self) -> Result<Streams> {
@@ -72,8 +114,18 @@ impl Switch<'_> {
         streams.retain(|key, _| is_selected(patterns, key));
         for key in self.origin.keys("*", "stream").await? {
             let name = String::from_utf8_lossy(&key).into_owned();
-            if is_selected(patterns, &name) && is_selected(&self.ledger.record().source.only, &name) {
+            let is_covered = self.destination.primaries().await?.owner(&key).is_some();
+            if is_covered && is_selected(patterns, &name) && is_selected(&self.ledger.record().source.only, &name) {
                 ensure!(key == name, "the key {name} is not UTF-8: rename the stream");
+                if let Some(other) = self.others.iter().find(|other| other.note(&format!("{STREAM}{name}")).is_some()) {
+                    let url = &other.source.url;
+                    let problem = format!("the stream {name} belongs to the migration from {url}");
+                    ensure!(self.destination.side == Side::Source || streams.contains_key(&name), problem);
+                    if !streams.contains_key(&name) {
+                        warn(format!("{problem}, and stays in Flotilla"));
+                        continue;
+                    }
+                }
                 streams.entry(name).or_insert(StreamNote::equal(self.origin.side, Id::ZERO));
             }
         }
@@ -83,7 +135,6 @@ impl Switch<'_> {
         Ok(streams)
     }
 
-    /// Redis checks the permission for a command when it queues the command, so this changes nothing.
     async fn check_way_back(&mut self, streams: &Streams) -> Result<()> {
         let mut commands = Vec::new();
         for key in streams.keys() {
@@ -91,31 +142,30 @@ impl Switch<'_> {
             commands.extend(verbs.map(|verb| ["0"; 4].iter().fold(Command::new(verb).arg(key), Command::arg)));
             commands.extend(["DEL", "PERSIST"].map(|verb| Command::new(verb).arg(key)));
         }
-        commands.extend(self.set.strings.iter().map(|pattern| Command::new("SET").arg(pattern).arg("")));
-        self.origin.transaction(&commands, "DISCARD").await
-    }
-
-    async fn states(&mut self, streams: &Streams) -> Result<States> {
-        let mut states = States::new();
-        for key in streams.keys() {
-            states.insert(key.clone(), describe(&mut self.origin, key).await?);
+        if way_back::is_append_only(&self.ledger.record()) {
+            commands.retain(|command| !REMOVALS.contains(&command.verb));
         }
-        Ok(states)
+        for pattern in &self.set.strings {
+            if self.origin.primaries().await?.owner(pattern.as_bytes()).is_some() {
+                commands.push(Command::new("SET").arg(pattern).arg(""));
+            }
+        }
+        self.origin.check_may_write(&commands).await
     }
 
     async fn await_quiet(&mut self, streams: &Streams) -> Result<States> {
         let deadline = Instant::now() + self.set.timeout;
-        let mut before = self.states(streams).await?;
+        let mut before = describe_all(&mut self.origin, streams.keys()).await?;
         if !self.set.late && streams.values().all(|note| note.side == self.destination.side) {
             return Ok(before);
         }
         loop {
             sleep(QUIET_PERIOD).await;
-            let after = self.states(streams).await?;
+            let after = describe_all(&mut self.origin, streams.keys()).await?;
             let Some(object) = self.find_in_use(&before, &after).await? else { return Ok(after) };
             let message = format!("{object} is still in use in {}: stop the application", self.origin.name);
             ensure!(Instant::now() < deadline, message);
-            crate::output::note(format!("waiting: {message}"));
+            output::note(format!("waiting: {message}"));
             before = after;
         }
     }
@@ -135,51 +185,102 @@ impl Switch<'_> {
         Ok(None)
     }
 
-    async fn move_stream(&mut self, key: &str, stream: Option<&StreamInfo>, note: &mut StreamNote) -> Result<String> {
+    async fn move_stream(
+        &mut self,
+        key: &str,
+        stream: Option<&StreamInfo>,
+        note: &mut StreamNote,
+        topics: &Topics,
+    ) -> Result<String> {
+        let Move { late, keep_positions, .. } = *self.set;
         let side = self.origin.name;
+        let from = self.origin.side;
         let Some(stream) = stream else { return Ok(format!("not copied, because it no longer exists in {side}")) };
-        let (from, to) = (self.origin.side, self.destination.side);
-        let mut copy = StreamCopy { origin: &mut self.origin, destination: &mut self.destination, key };
-
-        if note.side == from {
-            match Box::pin(copy.run(stream, note.copied(to), self.set.keep_positions)).await {
-                Ok(()) => {
-                    *note = StreamNote::equal(to, stream.last);
-                    let groups = stream.groups.len();
-                    return Ok(format!("copied and verified: entries {}, groups {groups}", stream.length));
-                }
-                Err(error) if self.set.late && error.is::<BothWritten>() => copy.create_groups(stream).await?,
-                Err(error) => return Err(error),
+        let mut copy = self.copy(key);
+        let result = match Box::pin(copy.next_step(stream, note, topics)).await? {
+            Step::Nothing(reason) => return Ok(reason),
+            Step::Copy(difference) => {
+                Box::pin(copy.run(stream, note, difference, keep_positions)).await?;
+                *note = StreamNote::equal(from, stream.last);
+                note.added = stream.added.filter(|_| from == Side::Flotilla);
+                format!("copied and verified: entries {}, groups {}", stream.length, stream.groups.len())
             }
-        } else if stream.last <= note.copied(from) {
-            return Ok("already moved".to_owned());
-        }
+            Step::Conflict(conflict, _) if !late => bail!(conflict),
+            Step::Conflict(conflict, after) => {
+                *note.copied_mut(from) = after;
+                if let BothWritten::AfterLoss(_) = conflict {
+                    *note.copied_mut(from.other()) = after;
+                }
+                if note.side == from {
+                    note.topic = topics.id(&topic_of(key));
+                    copy.create_groups(stream).await?;
+                }
+                Box::pin(copy.append_late(stream, note)).await?;
+                "appended the late entries with new ids; existing groups keep their positions".to_owned()
+            }
+        };
 
-        ensure!(self.set.late, BothWritten { side, id: stream.last });
-        copy.append_late(note.copied_mut(from), stream.last).await?;
-        // If a later step fails, the repeated command must not append these entries again.
-        self.ledger.save(vec![notes::set(format!("{STREAM}{key}"), note)]).await?;
-        Ok(format!("appended the late entries of {side} with new ids; existing groups keep their positions"))
+        note.left = None;
+        if from == Side::Source {
+            let positions = stream.groups.iter().map(|(name, group)| (shown(name), group.position)).collect();
+            note.left =
+                Some(LeftStream { entries: fingerprint(copy.origin, key, note.copied(from)).await?, positions });
+        }
+        Ok(result)
     }
 
     async fn move_strings(&mut self, pattern: &str, changes: &mut Vec<NoteChange>) -> Result<String> {
         let mut notes: BTreeMap<String, StringsNote> = record::notes(&self.ledger.record(), STRINGS)?;
         let note = notes.remove(pattern);
-        if note.is_some_and(|note| note.side == self.destination.side) {
-            return Ok("already moved".to_owned());
+        let Self { origin, destination, ledger, set, .. } = self;
+        let to = destination.side;
+        let primaries = if to == Side::Source { destination.primaries().await? } else { origin.primaries().await? };
+        let covered = primaries.slots();
+        let recorded = note.as_ref().and_then(|note| note.slots.clone());
+        let doubt = (note.is_some() && recorded.is_none() && primaries.servers.len() > 1)
+            .then_some("release 0.4.0 has moved the strings of only one primary");
+        if let Some(doubt) = doubt {
+            warn(format!("{pattern}: {doubt}, so the others need another pattern"));
         }
-        for key in self.origin.keys(pattern, "string").await? {
-            let mut moved = notes.iter().filter(|(_, other)| other.side == Side::Flotilla && note.is_none());
-            if let Some((other, _)) = moved.find(|(other, _)| Glob(other.as_bytes()).is_match(&key)) {
-                anyhow::bail!("the string {} has moved with --strings '{other}': use that pattern", shown(&key));
+        let earlier: Slots = recorded.map_or_else(|| covered.clone(), |ranges| ranges.into_iter().flatten().collect());
+        ensure!(earlier.is_subset(&covered), "the strings {pattern} have moved from slots that this URL omits");
+
+        // A later URL can name more primaries, whose strings are still in Redis.
+        let moved = note.as_ref().filter(|note| note.side == to);
+        let slots = match (moved, to) {
+            (Some(_), Side::Flotilla) => &covered - &earlier,
+            (Some(_), Side::Source) => Slots::new(),
+            (None, Side::Flotilla) => covered.clone(),
+            (None, Side::Source) => earlier.clone(),
+        };
+        if slots.is_empty() {
+            return Ok(ALREADY_MOVED.to_owned());
+        }
+        for key in origin.keys(pattern, "string").await? {
+            let mut others = notes.iter().filter(|(_, other)| other.side == Side::Flotilla && note.is_none());
+            if let Some((other, _)) = others.find(|(other, _)| Glob(other.as_bytes()).is_match(&key)) {
+                bail!("the string {} has moved with --strings '{other}': use that pattern", shown(&key));
             }
         }
 
-        let left = note.map(|note| note.left).unwrap_or_default();
-        let copied =
-            strings::copy(&mut self.origin, &mut self.destination, pattern, left, self.set.keep_strings).await?;
-        let note = StringsNote { side: self.destination.side, left: Fingerprint::of(&copied) };
+        let select = |slots| Selection { pattern, slots, doubt };
+        let left = note.as_ref().filter(|_| moved.is_none()).map(|note| note.left).unwrap_or_default();
+        let copied = strings::copy(origin, destination, ledger, select(&slots), left, set.keep_strings).await?;
+        let mut note = StringsNote { side: to, left: Fingerprint::of(&copied), slots: Some(ranges(&slots)) };
+        if let Some(moved) = moved {
+            let all = Fingerprint::of(&strings::read(origin, select(&covered)).await?);
+            note.left = moved.left.extended(Fingerprint::of(&strings::read(origin, select(&earlier)).await?), all);
+            note.slots = Some(ranges(&covered));
+        }
         changes.push(notes::set(format!("{STRINGS}{pattern}"), &note));
         Ok(format!("copied and verified: keys {}", copied.len()))
     }
+}
+
+async fn describe_all(client: &mut Client, keys: impl Iterator<Item = &String>) -> Result<States> {
+    let mut states = States::new();
+    for key in keys {
+        states.insert(key.clone(), describe(client, key).await?);
+    }
+    Ok(states)
 }

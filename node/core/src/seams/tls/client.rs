@@ -30,6 +30,12 @@ impl Client {
         Ok(Self(Arc::new(config).into()))
     }
 
+    /// The same settings, for a library that opens its own connections.
+    #[must_use]
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(self.0.config())
+    }
+
     /// Runs the handshake on a connection to `address`, which is `host:port`.
     ///
     /// # Errors
