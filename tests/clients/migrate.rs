@@ -51,6 +51,42 @@ fn records_and_positions_are_copied_back_to_kafka() {
 }
 
 #[test]
+#[ignore = "test-long: needs java and openssl"]
+fn a_migration_from_three_kafka_brokers_survives_kills_and_pauses() {
+    passes("kafka_cluster");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
+fn kafka_gets_only_the_requests_that_a_migration_may_send() {
+    passes("kafka_requests");
+}
+
+#[test]
+#[ignore = "test-long: needs java and openssl"]
+fn a_migration_from_kafka_catches_mistakes() {
+    passes("kafka_mistakes");
+}
+
+#[test]
+#[ignore = "test-long: needs redis-server-8.8 and openssl"]
+fn a_migration_from_a_redis_cluster_or_replicas_survives_failovers() {
+    passes("redis_cluster");
+}
+
+#[test]
+#[ignore = "test-long: needs redis-server-8.8 and openssl"]
+fn redis_gets_only_the_commands_that_a_migration_may_send() {
+    passes("redis_requests");
+}
+
+#[test]
+#[ignore = "test-long: needs nats-server-2.11 and openssl"]
+fn a_migration_from_three_nats_servers_survives_kills_and_pauses() {
+    passes("nats_cluster");
+}
+
+#[test]
 #[ignore = "test-long: needs redis-server-8.8 and openssl"]
 fn applications_migrate_from_redis() {
     passes("redis_move");

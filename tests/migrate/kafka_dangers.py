@@ -3,6 +3,7 @@
 import os
 import signal
 from contextlib import closing
+from pathlib import Path
 
 from brokers import Kafka
 from harness import TIMEOUT_S, Flotilla, new_path, run_scenarios, scenario, session, until
@@ -164,24 +165,30 @@ def the_source_topic_is_deleted_or_created_again(kafka: Kafka) -> None:
     move.await_equal("again.created")
 
 
+def restore(move: Migration, backup: Path) -> None:
+    """Ends `run`, and replaces the cluster with its backup."""
+    move.run.kill()
+    move.flotilla.stop()
+    data = new_path("restored")
+    move.flotilla.cli("restore", backup, data)
+    move.flotilla = Flotilla(data=data)
+    move.new = Side(move.flotilla.kafka_config)
+
+
 @scenario
 def flotilla_is_restored_to_before_the_cutover(kafka: Kafka) -> None:
     """The source then has records from the lost cluster, which the restored mirror copies like any others."""
     move = Migration(kafka, "restored")
     move.mirror("restored.open", "restored.mirror")
     move.do("cutover --topic restored.open")
-    backup, data = map(new_path, ["backup", "restored"])
+    backup = new_path("backup")
     move.flotilla.cli("backup", backup)
     move.do("cutover --topic restored.mirror")
     for topic in ("restored.open", "restored.mirror"):
         move.new.write(topic, range(10, 15))
         move.await_equal(topic)
-    move.run.kill()
-    move.flotilla.stop()
+    restore(move, backup)
 
-    move.flotilla.cli("restore", backup, data)
-    move.flotilla = Flotilla(data=data)
-    move.new = Side(move.flotilla.kafka_config)
     # The log that was already open gives the same offsets to other records.
     move.new.write("restored.open", range(100, 110))
     move.start()
@@ -198,21 +205,35 @@ def a_restored_log_gets_its_own_lost_records_as_late_ones(kafka: Kafka) -> None:
     move.do("cutover --topic orphans")
     move.new.write("orphans", [10])
     move.await_equal("orphans")
-    backup, data = map(new_path, ["backup", "restored"])
+    backup = new_path("backup")
     move.flotilla.cli("backup", backup)
     move.new.write("orphans", range(11, 15))
     move.await_equal("orphans")
-    move.run.kill()
-    move.flotilla.stop()
+    restore(move, backup)
 
-    move.flotilla.cli("restore", backup, data)
-    move.flotilla = Flotilla(data=data)
-    move.new = Side(move.flotilla.kafka_config)
     move.do("cutover --topic orphans --late")
     move.start()
     move.await_stop("orphans")
     move.do("cutover --topic orphans --late")
     assert move.new.numbers("orphans") == list(range(15))
+
+
+@scenario
+def a_restored_log_rolls_back_without_run(kafka: Kafka) -> None:
+    move = Migration(kafka, "behind")
+    move.mirror("behind")
+    move.do("cutover --topic behind")
+    move.new.write("behind", [10])
+    move.await_equal("behind")
+    backup = new_path("backup")
+    move.flotilla.cli("backup", backup)
+    move.new.write("behind", range(11, 15))
+    move.await_equal("behind")
+    restore(move, backup)
+
+    move.new.write("behind", [100])
+    move.do("rollback --topic behind --late")
+    assert move.old.numbers("behind") == [*range(15), 100]
 
 
 @scenario
