@@ -27,6 +27,7 @@ pub async fn run(context: &Context, verb: &Verb) -> anyhow::Result<ExitCode> {
         );
     };
     ensure!(context.rate.is_none(), "--rate cannot limit RabbitMQ's shovel: remove the option");
+    ensure!(run.append_only != Some(true), "a shovel removes the messages that it moves: remove --append-only");
     let api = management_api(&context.source, run.source_http.as_deref())?;
     let inventory = Inventory::read(&api, &context.source.path, &run.only).await?;
     ensure!(

@@ -9,6 +9,7 @@ mod assess;
 mod client;
 mod identify;
 mod late;
+mod patterns;
 mod primaries;
 mod read;
 mod record;

@@ -1,8 +1,8 @@
 //! The rule for writes to a source, which is the operator's way back.
 //!
 //! Only `kafka::writer` and `redis::client::Client::write` change a source. Additions, such as records, partitions and
-//! positions, are always allowed. Before either deletes or shortens anything, it must get a [`RemovalPermit`] here.
-//! What is not permitted is recorded, so that `status` can list it.
+//! positions, are always allowed. A change that deletes or shortens anything needs a [`RemovalPermit`]. A change that
+//! gets none is recorded, so that `status` can list it.
 
 use anyhow::Result;
 use node_core::migrations::Migration;

@@ -7,18 +7,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use model::stream::Id;
-use node_core::migrations::{Migration, NoteChange};
+use node_core::migrations::Migration;
 use tokio::time::{Instant, sleep};
-use wire::resp::{Glob, shown};
+use wire::resp::shown;
 
 use super::client::{Client, REMOVALS};
-use super::primaries::{Slots, ranges};
+use super::patterns::move_strings;
 use super::read::{StreamInfo, consumers, describe, fingerprint};
-use super::record::{self, LeftStream, STREAM, STRINGS, StreamNote, StringsNote, topic_of};
+use super::record::{self, LeftStream, STREAM, StreamNote, topic_of};
 use super::server::{Command, retry};
 use super::step::{ALREADY_MOVED, BothWritten, Step};
 use super::streams::StreamCopy;
-use super::strings::{self, Fingerprint, Selection};
 use super::{Results, report_without};
 use crate::migrate::args::{Move, is_selected};
 use crate::migrate::late::LateRange;
@@ -44,7 +43,7 @@ pub struct Switch<'a> {
 impl Switch<'_> {
     pub async fn run(mut self, checks_way_back: bool) -> Result<Results> {
         let timeout = self.set.timeout;
-        let streams = retry(timeout, async || self.select().await).await?;
+        let mut streams = retry(timeout, async || self.select().await).await?;
         if checks_way_back {
             let checked = retry(timeout, async || self.check_way_back(&streams).await).await;
             checked.context("a rollback needs a source user that can write: use another user, or --no-rollback")?;
@@ -53,9 +52,9 @@ impl Switch<'_> {
 
         let topics = self.ledger.topics().await?;
         let mut results = Results::new();
-        let mut notes = streams.clone();
+        // The streams that change sides, as the destination has them after their copy.
         let mut copies = States::new();
-        for (key, note) in &mut notes {
+        for (key, note) in &mut streams {
             let moved = retry(timeout, async || self.move_stream(key, states[key].as_ref(), note, &topics).await).await;
             results.insert(format!("stream {key}"), moved.with_context(|| format!("stream {key}"))?);
             if note.side != self.destination.side {
@@ -64,10 +63,16 @@ impl Switch<'_> {
         }
         let mut changes = Vec::new();
         for pattern in &self.set.strings {
-            let result = retry(timeout, async || self.move_strings(pattern, &mut changes).await).await?;
-            results.insert(format!("strings {pattern}"), result);
+            let Self { origin, destination, ledger, set, .. } = &mut self;
+            let moved =
+                retry(timeout, async || move_strings(origin, destination, ledger, pattern, set.keep_strings).await)
+                    .await?;
+            let result = moved.as_ref().map(|moved| format!("copied and verified: keys {}", moved.keys));
+            results.insert(format!("strings {pattern}"), result.unwrap_or_else(|| ALREADY_MOVED.to_owned()));
+            changes.extend(moved.map(|moved| moved.change));
         }
 
+        // New connections reach the current primaries, which a failover may have changed during the copy.
         for (client, expected) in [(&mut self.origin, &states), (&mut self.destination, &copies)] {
             client.disconnect();
             let is_unchanged = retry(timeout, async || describe_all(client, expected.keys()).await).await? == *expected;
@@ -75,7 +80,7 @@ impl Switch<'_> {
             ensure!(is_unchanged, "a stream changed in {side} during the copy, by a client or a failover: try again");
         }
         let topics = self.ledger.topics().await?;
-        for (key, mut note) in notes {
+        for (key, mut note) in streams {
             if copies.contains_key(&key) {
                 note.side = self.destination.side;
                 note.topic = topics.id(&topic_of(&key));
@@ -117,14 +122,12 @@ impl Switch<'_> {
             let is_covered = self.destination.primaries().await?.owner(&key).is_some();
             if is_covered && is_selected(patterns, &name) && is_selected(&self.ledger.record().source.only, &name) {
                 ensure!(key == name, "the key {name} is not UTF-8: rename the stream");
-                if let Some(other) = self.others.iter().find(|other| other.note(&format!("{STREAM}{name}")).is_some()) {
-                    let url = &other.source.url;
-                    let problem = format!("the stream {name} belongs to the migration from {url}");
-                    ensure!(self.destination.side == Side::Source || streams.contains_key(&name), problem);
-                    if !streams.contains_key(&name) {
-                        warn(format!("{problem}, and stays in Flotilla"));
-                        continue;
-                    }
+                let owner = self.others.iter().find(|other| other.note(&format!("{STREAM}{name}")).is_some());
+                if let Some(owner) = owner.filter(|_| !streams.contains_key(&name)) {
+                    let problem = format!("the stream {name} belongs to the migration from {}", owner.source.url);
+                    ensure!(self.destination.side == Side::Source, problem);
+                    warn(format!("{problem}, and stays in Flotilla"));
+                    continue;
                 }
                 streams.entry(name).or_insert(StreamNote::equal(self.origin.side, Id::ZERO));
             }
@@ -209,6 +212,7 @@ impl Switch<'_> {
             Step::Conflict(conflict, after) => {
                 *note.copied_mut(from) = after;
                 if let BothWritten::AfterLoss(_) = conflict {
+                    // From here on, the same entries have different ids on the two sides.
                     *note.copied_mut(from.other()) = after;
                 }
                 if note.side == from {
@@ -227,53 +231,6 @@ impl Switch<'_> {
                 Some(LeftStream { entries: fingerprint(copy.origin, key, note.copied(from)).await?, positions });
         }
         Ok(result)
-    }
-
-    async fn move_strings(&mut self, pattern: &str, changes: &mut Vec<NoteChange>) -> Result<String> {
-        let mut notes: BTreeMap<String, StringsNote> = record::notes(&self.ledger.record(), STRINGS)?;
-        let note = notes.remove(pattern);
-        let Self { origin, destination, ledger, set, .. } = self;
-        let to = destination.side;
-        let primaries = if to == Side::Source { destination.primaries().await? } else { origin.primaries().await? };
-        let covered = primaries.slots();
-        let recorded = note.as_ref().and_then(|note| note.slots.clone());
-        let doubt = (note.is_some() && recorded.is_none() && primaries.servers.len() > 1)
-            .then_some("release 0.4.0 has moved the strings of only one primary");
-        if let Some(doubt) = doubt {
-            warn(format!("{pattern}: {doubt}, so the others need another pattern"));
-        }
-        let earlier: Slots = recorded.map_or_else(|| covered.clone(), |ranges| ranges.into_iter().flatten().collect());
-        ensure!(earlier.is_subset(&covered), "the strings {pattern} have moved from slots that this URL omits");
-
-        // A later URL can name more primaries, whose strings are still in Redis.
-        let moved = note.as_ref().filter(|note| note.side == to);
-        let slots = match (moved, to) {
-            (Some(_), Side::Flotilla) => &covered - &earlier,
-            (Some(_), Side::Source) => Slots::new(),
-            (None, Side::Flotilla) => covered.clone(),
-            (None, Side::Source) => earlier.clone(),
-        };
-        if slots.is_empty() {
-            return Ok(ALREADY_MOVED.to_owned());
-        }
-        for key in origin.keys(pattern, "string").await? {
-            let mut others = notes.iter().filter(|(_, other)| other.side == Side::Flotilla && note.is_none());
-            if let Some((other, _)) = others.find(|(other, _)| Glob(other.as_bytes()).is_match(&key)) {
-                bail!("the string {} has moved with --strings '{other}': use that pattern", shown(&key));
-            }
-        }
-
-        let select = |slots| Selection { pattern, slots, doubt };
-        let left = note.as_ref().filter(|_| moved.is_none()).map(|note| note.left).unwrap_or_default();
-        let copied = strings::copy(origin, destination, ledger, select(&slots), left, set.keep_strings).await?;
-        let mut note = StringsNote { side: to, left: Fingerprint::of(&copied), slots: Some(ranges(&slots)) };
-        if let Some(moved) = moved {
-            let all = Fingerprint::of(&strings::read(origin, select(&covered)).await?);
-            note.left = moved.left.extended(Fingerprint::of(&strings::read(origin, select(&earlier)).await?), all);
-            note.slots = Some(ranges(&covered));
-        }
-        changes.push(notes::set(format!("{STRINGS}{pattern}"), &note));
-        Ok(format!("copied and verified: keys {}", copied.len()))
     }
 }
 
