@@ -43,6 +43,14 @@ mod tests {
     use super::*;
     use crate::testing::check_seed;
 
+    const MALFORMED: [(&str, &str); 5] = [
+        ("short", "a1 h:1 master"),
+        ("no-port", "a1 host master - 0 0 3 connected"),
+        ("high-slot", "a1 h:1 master - 0 0 3 connected 16384"),
+        ("open-range", "a1 h:1 master - 0 0 3 connected 5-"),
+        ("no-number", "a1 h:1 master - 0 0 3 connected x"),
+    ];
+
     #[test]
     fn a_line_gives_the_address_and_the_slots() {
         let line = "a1 ::1:7000@17000,host myself,master - 0 0 3 connected 0-2 7 [9->-b2]";
@@ -51,7 +59,8 @@ mod tests {
         assert_eq!((node.address.as_str(), node.is_myself, node.is_resharding), ("[::1]:7000", true, true));
         assert_eq!(node.slots, [0..=2, 7..=7]);
 
-        for line in ["a1 h:1 master", "a1 host master - 0 0 3 connected", "a1 h:1 master - 0 0 3 connected 16384"] {
+        for (name, line) in MALFORMED {
+            check_seed("cluster_node", name, line.as_bytes());
             assert_eq!(ClusterNode::parse(line), None, "{line}");
         }
     }
