@@ -99,7 +99,10 @@ impl Client {
         });
         options.connect(&self.addresses).await.map_err(|error| match error.kind() {
             ConnectErrorKind::AuthorizationViolation => anyhow!("the NATS server reports: Authorization Violation"),
-            ConnectErrorKind::Tls => anyhow!("{error}. TLS needs --source-ca for the source, and --ca for Flotilla"),
+            // The crate reports a rejected certificate as an I/O error.
+            kind if kind == ConnectErrorKind::Tls || error.to_string().contains("certificate") => {
+                anyhow!("{error}. TLS needs --source-ca for the source, and --ca for Flotilla")
+            }
             _ => anyhow!("{error}"),
         })
     }
