@@ -99,7 +99,7 @@ impl<S: Source> PositionCopy<'_, S> {
         Ok(groups)
     }
 
-    /// Writes the waiting positions if their time has come, and lets `groups` wait next.
+    /// Writes the waiting positions once their output is copied. `groups` then become the waiting positions.
     async fn advance(&mut self, groups: Groups) -> Result<()> {
         let Self { session, from, .. } = *self;
         let read_at = Instant::now();

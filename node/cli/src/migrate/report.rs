@@ -16,7 +16,7 @@ use super::session::Board;
 use crate::output;
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// The remaining time follows from how much the lag has shrunk over these many reports, one for each second. The lag
+/// The remaining time follows from how much the lag has shrunk over this many reports, one for each second. The lag
 /// shrinks in bursts, so an estimate from only a few reports would swing.
 const SAMPLES: RangeInclusive<usize> = 10..=300;
 /// An election should not raise a health finding.

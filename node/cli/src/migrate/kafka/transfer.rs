@@ -33,7 +33,7 @@ const BATCH_BYTES: usize = 512 << 10;
 const TURN: Duration = Duration::from_millis(500);
 /// Bounds the backlog that is read to verify a batch. One turn copies fewer records.
 const REMOVED_COPIES_MAX: usize = 1 << 20;
-/// A checkpoint must stay small. A producer is replaced only after it was idle for a day or so.
+/// A checkpoint must stay small. Few ids accumulate, because a producer is rarely replaced.
 const EARLIER_PRODUCERS_MAX: usize = 16;
 
 /// What the cluster stores about a partition after its cutover.

@@ -79,7 +79,7 @@ impl Writer<'_> {
         self.client().new_producer_id().await
     }
 
-    /// The inner result is the broker's: the offset of the batch, or its refusal.
+    /// The inner result is the broker's response: the offset of the batch, or an error.
     pub async fn append(self, partition: &Partition, batch: Bytes) -> Result<Result<i64, Error>, Fault> {
         // Metadata would describe all partitions for each batch. A step reaches one partition, by its topic's id.
         let step = PartitionStep { topic: partition.log.clone(), partition: partition.index, step: MirrorStep::Status };

@@ -16,7 +16,7 @@ use crate::migrate::notes;
 use crate::migrate::source::Side;
 use crate::output::warn;
 
-/// Every node holds the note in its metadata.
+/// The most ids of appended entries that a note keeps for each side. Every node holds the note in its metadata.
 const APPENDED_IDS_MAX: usize = 1_000;
 
 impl StreamCopy<'_> {

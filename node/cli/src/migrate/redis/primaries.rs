@@ -47,7 +47,10 @@ impl Primaries {
         if !seeds.iter().any(|seed| seed.is_in_cluster) {
             failures.extend(seeds.iter().filter(|it| !it.is_primary).map(|it| format!("{} is a replica", it.address)));
             seeds.retain(|seed| seed.is_primary);
-            ensure!(seeds.len() < 2, Transient("the URL names several primaries: migrate each by itself".to_owned()));
+            ensure!(
+                seeds.len() < 2,
+                Transient("the URL names several primaries: migrate each primary separately".to_owned())
+            );
             let no_primary = || Transient(format!("no primary was found: {}", failures.join("; ")));
             return Ok(Self::of(seeds.pop().ok_or_else(no_primary)?));
         }

@@ -48,7 +48,7 @@ pub struct StreamNote {
 pub struct LeftStream {
     /// The fingerprint of the entries that have reached Flotilla.
     pub entries: u64,
-    /// By the name of the group.
+    /// The last delivered id of each group, by the name of the group.
     pub positions: BTreeMap<String, Id>,
 }
 

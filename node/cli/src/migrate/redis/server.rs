@@ -17,7 +17,8 @@ use crate::client::Credentials;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The first line occurs during failovers, and the second while a server runs the commands of an interrupted copy.
+/// The errors of the first list occur during failovers. Those of the second list occur while a server still runs the
+/// commands of an interrupted copy.
 const TRANSIENT_ERRORS: [&[&str]; 2] = [
     &["TRYAGAIN", "LOADING", "BUSY ", "READONLY", "MOVED", "ASK", "CLUSTERDOWN", "UNBLOCKED"],
     &["BUSYGROUP", "ERR The ID specified in XADD is equal or smaller"],

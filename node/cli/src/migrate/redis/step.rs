@@ -12,7 +12,7 @@ use crate::migrate::source::Side;
 pub const ALREADY_MOVED: &str = "already moved";
 
 pub enum Step {
-    /// With the reason.
+    /// The stream needs no copy, for this reason.
     Nothing(String),
     Copy(Difference),
     /// The origin's entries after the id are late.
@@ -39,7 +39,8 @@ pub enum BothWritten {
 }
 
 impl StreamCopy<'_> {
-    /// `stream` is the origin's. Takes the move back in `note` if a failover has lost the end of its copy.
+    /// `stream` describes the origin. If a failover has lost the end of a rollback's copy, `note` is changed to say
+    /// that the stream has not moved.
     pub async fn next_step(&mut self, stream: &StreamInfo, note: &mut StreamNote, topics: &Topics) -> Result<Step> {
         let from = self.origin.side;
         let to = self.destination.side;

@@ -138,7 +138,7 @@ impl StreamCopy<'_> {
             let left = note.left.as_ref().and_then(|left| left.positions.get(&shown(name)));
             let conflict = match existing.groups.get(name).map(|copied| copied.position) {
                 Some(at) if at > group.position => Some("has read further"),
-                // A copy creates a group at the start, and places it last.
+                // An interrupted copy can leave a new group at id 0, because the position is written last.
                 Some(at) if left.is_some_and(|left| ![*left, Id::ZERO, group.position].contains(&at)) => {
                     Some("has moved")
                 }

@@ -63,7 +63,8 @@ impl Fingerprint {
         Self { lasting: lasting.finish(), expiring: expiring.finish() }
     }
 
-    /// After more slots have moved: takes each part of `all`, unless that would hide a change in the earlier slots.
+    /// The fingerprint to record after more slots have moved. `earlier` and `all` are the current fingerprints of the
+    /// earlier slots and of all slots. A part that has changed keeps its old value, so a rollback sees the change.
     pub fn extended(self, earlier: Self, all: Self) -> Self {
         Self {
             lasting: if earlier.lasting == self.lasting { all.lasting } else { self.lasting },
