@@ -106,7 +106,7 @@ bench: build
 	@$(TARGET)/release/flotilla bench produce --dev --seconds 10 --batch 16KiB --acks all -o json
 
 # The library beside a tokio channel and apalis. With `node/default`, its crates are those that `make build` has compiled.
-APALIS = --locked --quiet --release --manifest-path tests/bench-peers/embedded/Cargo.toml --target-dir $(TARGET)/apalis
+APALIS = --locked --quiet --release --manifest-path tests/bench/peers/embedded/Cargo.toml --target-dir $(TARGET)/apalis
 bench-embedded: build
 	@cargo build $(APALIS)
 	@cargo bench --locked --quiet -p flotilla-embedded --features node/default --bench speed
@@ -115,17 +115,17 @@ bench-embedded: build
 # What one operation costs at two sizes, ten times apart; fails where that cost grows. ARGS=--help names the cases.
 bench-growth: $(if $(BINARY),,build)
 	@deploy/bootstrap test
-	@tests/clients/run --python $(abspath tests/bench-growth/main.py) --binary $(abspath $(PACKED)) $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench/growth/main.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # Twenty workers with order by key beside a single active consumer, when a message takes 10 ms.
 bench-order: build
 	@deploy/bootstrap test
-	@tests/clients/run --python $(abspath tests/bench-growth/order.py) --binary $(abspath $(TARGET))/release/flotilla
+	@tests/clients/run --python $(abspath tests/bench/growth/order.py) --binary $(abspath $(TARGET))/release/flotilla
 
 # A quiet producer's latency on 300 partitions, with and without the archive; fails if its p99 rises by a fifth.
 bench-archive: $(if $(BINARY),,build)
 	@deploy/bootstrap test
-	@tests/clients/run --python $(abspath tests/bench-growth/pause.py) --binary $(abspath $(PACKED)) $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench/growth/pause.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # The wake-ups, requests, rows and allocations of one Raft entry. `make test-rest` fails when they change.
 bench-entry: rocksdb
@@ -134,51 +134,51 @@ bench-entry: rocksdb
 # The instructions of a produce and a fetch, without rules and with the most that a cluster takes. Needs valgrind.
 bench-rules: build
 	@deploy/bootstrap test
-	@tests/clients/run --python $(abspath tests/bench-rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
+	@tests/clients/run --python $(abspath tests/bench/rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
 # Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns; rewrites the tables of docs/benchmarks.md.
 # Takes hours. ARGS='--table work' makes one table; ARGS='--against BINARY' compares with another Flotilla.
 bench-peers: build
 	@deploy/bootstrap peers
-	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench-peers/run $(ARGS)
+	@FLOTILLA_BINARY=$(abspath $(TARGET))/release/flotilla tests/bench/peers/run $(ARGS)
 
 # The headline workloads, on loopback and with 2 ms between nodes; rewrites their tables and the README's chart.
 # Needs root and 20 GB, takes two hours, and resumes after an interruption. ARGS=--help lists the options.
 bench-headlines: $(if $(BINARY),,build)
 	@deploy/bootstrap peers
-	@FLOTILLA_BINARY=$(abspath $(PACKED)) tests/bench-peers/headlines $(ARGS)
+	@FLOTILLA_BINARY=$(abspath $(PACKED)) tests/bench/peers/headlines $(ARGS)
 
 # How long clients stall after network, disk and CPU faults, beside RabbitMQ and NATS. Needs root. ARGS=--help lists the options.
 bench-faults: $(if $(BINARY),,build)
 	@deploy/bootstrap faults
-	@tests/clients/run --python $(abspath tests/bench-faults/main.py) --binary $(abspath $(PACKED)) $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench/faults/main.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # Disk usage, recovery from a full disk, compression and memory. Needs root and 20 GB. ARGS=--help lists the options.
 bench-disk: $(if $(BINARY),,build)
 	@deploy/bootstrap disk
-	@tests/clients/run --python $(abspath tests/bench-disk/run.py) --binary $(abspath $(PACKED)) $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench/disk/run.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # The archive and a restore through an S3 proxy that fails, beside rclone. Needs root and 25 GB. ARGS=--help lists the options.
 bench-restore: $(if $(BINARY),,build)
 	@deploy/bootstrap restore
-	@tests/clients/run --python $(abspath tests/bench-restore/recovery.py) --binary $(abspath $(PACKED)) $(ARGS)
+	@tests/clients/run --python $(abspath tests/bench/restore/recovery.py) --binary $(abspath $(PACKED)) $(ARGS)
 
 # `flotilla migrate` beside MirrorMaker 2 at 1 GB and 10 GB; fails if it is slower or needs 256 MiB. Needs 25 GB.
 # ARGS='--megabytes 50' chooses other sizes.
 bench-migrate: $(if $(BINARY),,build)
 	@deploy/bootstrap kafka
-	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/migrate/run bench $(ARGS)
+	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/scenarios/migrate/run bench $(ARGS)
 
 # Throughput with an OAuth token beside that with a password, in about a minute. ARGS='--rounds 10' runs longer.
 bench-oauth: $(if $(BINARY),,build)
 	@deploy/bootstrap test
-	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/oauth/run bench $(ARGS)
+	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/scenarios/oauth/run bench $(ARGS)
 
 # Two hours of traffic, churn and faults; fails if a message is lost or resource use grows. ARGS=--help lists the options.
 .PHONY: endurance
 endurance: $(if $(BINARY),,build)
 	@deploy/bootstrap test
-	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/endurance/run $(ARGS)
+	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/scenarios/endurance/run $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
 # ARGS are further arguments: docs/simulation.md. OPTIMIZED=1 runs seeds twice as fast, after a much longer build.

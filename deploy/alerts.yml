@@ -2,7 +2,7 @@
 # Each alert has the label cluster_id, and a summary that says what is wrong and what to do.
 # The `runbook` annotation names a section of the manual, which the package installs in /usr/share/doc/flotilla.
 # Keep all rules in one group, because the alerts depend on the three recording rules.
-# tests/deploy/alerts.yml tests each alert with one case that fires and one that does not.
+# tests/e2e/deploy/alerts.yml tests each alert with one case that fires and one that does not.
 groups:
   - name: flotilla
     rules:

@@ -1,5 +1,5 @@
-//! Runs the whole applications of `tests/applications`. Each script starts its own cluster, kills a node and a process
-//! of the application, restarts every node, and counts the application's output.
+//! Runs the whole applications of `tests/scenarios/applications`. Each script starts its own cluster, kills a node and
+//! a process of the application, restarts every node, and counts the application's output.
 
 use std::process::Command;
 
@@ -9,9 +9,9 @@ use crate::turn;
 
 fn passes(application: &str) {
     let _turn = turn();
-    let mut command = Command::new(repository().join("tests/applications/run"));
+    let mut command = Command::new(repository().join("tests/scenarios/applications/run"));
     command.arg(application).arg(free_ports(14).to_string()).env("FLOTILLA_BIN", binary());
-    let status = command.status().expect("tests/applications/run starts");
+    let status = command.status().expect("tests/scenarios/applications/run starts");
     assert!(status.success(), "{application}: {status}");
 }
 

@@ -9,9 +9,13 @@ use crate::turn;
 fn run(options: &[&str]) -> Output {
     let _turn = turn();
     let directory = tempfile::tempdir().unwrap();
-    let mut command = Command::new(repository().join("tests/endurance/run"));
+    let mut command = Command::new(repository().join("tests/scenarios/endurance/run"));
     command.args(options).arg("--out").arg(directory.path());
-    command.env("FLOTILLA_BIN", binary()).env("TMPDIR", directory.path()).output().expect("tests/endurance/run starts")
+    command
+        .env("FLOTILLA_BIN", binary())
+        .env("TMPDIR", directory.path())
+        .output()
+        .expect("tests/scenarios/endurance/run starts")
 }
 
 #[test]

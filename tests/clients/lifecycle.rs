@@ -1,4 +1,4 @@
-//! Runs `tests/lifecycle`, which starts its own secure clusters with a delay between the nodes.
+//! Runs `tests/scenarios/lifecycle`, which starts its own secure clusters with a delay between the nodes.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use crate::turn;
 
 fn passes(scenario: &str) {
     let _turn = turn();
-    let mut command = Command::new(repository().join("tests/lifecycle/run"));
+    let mut command = Command::new(repository().join("tests/scenarios/lifecycle/run"));
     assert!(command.arg(scenario).env("FLOTILLA_BIN", binary()).status().expect("the script starts").success());
 }
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 use harness::program::{Program, field};
 use harness::{Cluster, Options, binary, repository};
 
-/// How long a client may wait for an acknowledgement after a node is killed. tests/crash checks the exact limit.
+/// How long a client may wait for an acknowledgement after a node is killed. tests/e2e/crash checks the exact limit.
 const SILENCE_MS_MAX: u64 = 10_000;
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());

@@ -1,5 +1,5 @@
-//! Runs the scripts of `tests/migrate`. Each starts a real broker and its own clusters, and moves applications between
-//! them with `flotilla migrate`.
+//! Runs the scripts of `tests/scenarios/migrate`. Each starts a real broker and its own clusters, and moves
+//! applications between them with `flotilla migrate`.
 
 use std::process::Command;
 
@@ -9,8 +9,9 @@ use crate::turn;
 
 fn passes(script: &str) {
     let _turn = turn();
-    let mut command = Command::new(repository().join("tests/migrate/run"));
-    let status = command.arg(script).env("FLOTILLA_BIN", binary()).status().expect("tests/migrate/run starts");
+    let mut command = Command::new(repository().join("tests/scenarios/migrate/run"));
+    let status =
+        command.arg(script).env("FLOTILLA_BIN", binary()).status().expect("tests/scenarios/migrate/run starts");
     assert!(status.success(), "{script}: {status}");
 }
 

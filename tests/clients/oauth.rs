@@ -1,4 +1,4 @@
-//! Runs the scripts of `tests/oauth`. Each starts its own token issuers and clusters on loopback.
+//! Runs the scripts of `tests/scenarios/oauth`. Each starts its own token issuers and clusters on loopback.
 
 use std::process::Command;
 
@@ -8,8 +8,8 @@ use crate::turn;
 
 fn passes(script: &str) {
     let _turn = turn();
-    let mut command = Command::new(repository().join("tests/oauth/run"));
-    let status = command.arg(script).env("FLOTILLA_BIN", binary()).status().expect("tests/oauth/run starts");
+    let mut command = Command::new(repository().join("tests/scenarios/oauth/run"));
+    let status = command.arg(script).env("FLOTILLA_BIN", binary()).status().expect("tests/scenarios/oauth/run starts");
     assert!(status.success(), "{script}: {status}");
 }
 

@@ -1,5 +1,5 @@
 //! `flotilla server --recheck` on data directories that release 0.4.0 has marked by mistake, in a cluster that has not
-//! finalized its upgrade. The test is not in tests/baseline, because it needs the storage crate to write the marks.
+//! finalized its upgrade. The test is not in tests/fixtures, because it needs the storage crate to write the marks.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,7 +25,7 @@ fn mark(data: &Path) {
 #[test]
 fn a_recheck_lifts_the_wrong_marks_of_a_majority_of_released_directories() {
     let mut servers = Servers::new(3, &["storage.memtable_bytes=1MiB"]);
-    let fixture = repository().join("tests/baseline/dc570727/unfinalized.tar.xz");
+    let fixture = repository().join("tests/fixtures/dc570727/unfinalized.tar.xz");
     assert!(
         Command::new("tar").arg("-xJf").arg(fixture).arg("-C").arg(servers.home.path()).status().unwrap().success()
     );

@@ -1,4 +1,4 @@
-//! Checks that the stored folders of released builds (tests/baseline) hold every kind of row and entry, since the tests
+//! Checks that the stored folders of released builds (tests/fixtures) hold every kind of row and entry, since the tests
 //! on those folders cover only what they hold. Reads kinds by their numbers, never through the current types.
 
 use std::collections::BTreeSet;
@@ -98,7 +98,7 @@ struct Found {
 impl Found {
     /// Reads the first `nodes` folders of the archive `set`.
     fn of(set: &str, nodes: u32) -> Self {
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../tests/baseline/{set}.tar.xz"));
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../tests/fixtures/{set}.tar.xz"));
         let copy = tempfile::tempdir().expect("a temporary folder");
         let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(copy.path()).status();
         assert!(unpacked.expect("tar runs").success(), "{set} cannot be unpacked");

@@ -6,5 +6,5 @@ mod kill;
 mod purges;
 mod rewrite;
 #[allow(dead_code, reason = "these tests never remove the ballast")]
-#[path = "../../../tests/crash/small_disk.rs"]
+#[path = "../../../tests/e2e/crash/small_disk.rs"]
 mod small_disk;

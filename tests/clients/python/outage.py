@@ -1,4 +1,4 @@
-"""Clients of all four protocols on one node, for tests/crash/outage.rs. The arguments are the node's ports on this
+"""Clients of all four protocols on one node, for tests/e2e/crash/outage.rs. The arguments are the node's ports on this
 machine. Each line of input names a step to check. Plain sockets show exactly how a connection ends."""
 import contextlib
 import http.client

@@ -1,4 +1,4 @@
-//! One report per run: its settings, results and resource use. Its JSON form is read by tests/bench-peers.
+//! One report per run: its settings, results and resource use. Its JSON form is read by tests/bench/peers.
 
 use serde::Serialize;
 

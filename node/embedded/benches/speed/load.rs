@@ -1,4 +1,4 @@
-//! The load of `make bench-embedded`, which tests/bench-peers/embedded shares: publishers fill a queue, each waiting
+//! The load of `make bench-embedded`, which tests/bench/peers/embedded shares: publishers fill a queue, each waiting
 //! for its confirm before its next message, and then as many workers empty it.
 
 use std::hash::{BuildHasher, RandomState};

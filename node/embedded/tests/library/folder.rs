@@ -9,7 +9,7 @@ use node::seams::{EngineFactory, Rocks};
 use crate::suite;
 use crate::support::{MOMENT, Pool, drain, numbers, soon, text};
 
-/// Each release that has a folder of the library in tests/baseline, with the folder's format.
+/// Each release that has a folder of the library in tests/fixtures, with the folder's format.
 const RELEASES: [(&str, u32); 3] = [("95145a06", 4), ("428b092b", 5), ("dc570727", 6)];
 const DECADE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -57,13 +57,13 @@ async fn a_folder_is_locked_until_a_drop_or_a_close_and_keeps_its_messages() {
     assert_eq!(again.queue("next").await.unwrap().depth().await, Ok(1));
 }
 
-/// tests/baseline/library.rs has written these folders.
+/// tests/fixtures/library.rs has written these folders.
 #[tokio::test]
 async fn folders_of_released_libraries_open_whole_and_keep_their_format() {
     let package = std::env::var("CARGO_MANIFEST_DIR").expect("cargo runs the test");
     for (release, format) in RELEASES {
         let folder = tempfile::tempdir().unwrap();
-        let archive = format!("{package}/../../tests/baseline/{release}/library.tar.xz");
+        let archive = format!("{package}/../../tests/fixtures/{release}/library.tar.xz");
         assert!(Command::new("tar").args(["-xJf", &archive, "-C"]).arg(folder.path()).status().unwrap().success());
 
         let flotilla = Flotilla::open(&folder).await.unwrap();

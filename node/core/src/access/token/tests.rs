@@ -1,4 +1,4 @@
-//! Claims, signatures and the caching of keys. The simulation and `tests/oauth` check whole logins.
+//! Claims, signatures and the caching of keys. The simulation and `tests/scenarios/oauth` check whole logins.
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,0 +1,137 @@
+"""Measures disk usage, compression and memory, and fails if Flotilla misses a target. Needs root, to create namespaces,
+and 20 GB of disk space. docs/benchmarks.md describes the method."""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "peers"))
+
+import programs
+import tables
+from measurements import NEED_BASELINE, SCENARIOS, Figure, Trial
+
+SCENARIO_TIMEOUT = 2 * 3600
+
+
+@dataclass
+class Suite:
+    """The scenarios of `make bench-NAME`, whose table in docs/benchmarks.md has the same name."""
+
+    name: str
+    description: str
+    scenarios: dict[str, Callable[[Trial], Iterator[Figure]]]
+
+
+def parse_options(suite: Suite) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=suite.description)
+    parser.set_defaults(against=None)
+    parser.add_argument("--binary", type=Path, default=programs.FLOTILLA, help="the Flotilla executable")
+    if NEED_BASELINE.intersection(suite.scenarios):
+        parser.add_argument("--against", type=Path, help="the baseline executable; default: the previous release")
+    parser.add_argument("--scenarios", nargs="*", choices=suite.scenarios, default=list(suite.scenarios),
+                        help="default: all")
+    parser.add_argument("--scale", type=float, default=1, help="a factor up to 1 for the amounts of data")
+    parser.add_argument("--results", type=Path, default=programs.CACHE / f"bench-{suite.name}/results.jsonl",
+                        help="the file to which results are appended; the logs and the data use the same directory")
+    parser.add_argument("--write", action="store_true", help="rewrite the table of docs/benchmarks.md from that file")
+    # The data directory of a process that runs one scenario inside its namespaces.
+    parser.add_argument("--work", type=Path, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if not 0 < options.scale <= 1:
+        parser.error("--scale must be above 0 and at most 1")
+    return options
+
+
+def verdict(figure: Figure) -> str:
+    return f"{figure.target}: {'met' if figure.is_met else 'MISSED'}" if figure.target else ""
+
+
+def measure(suite: Suite, scenario: str, options: argparse.Namespace) -> bool:
+    assert os.getpid() == 1, "a scenario needs namespaces of its own"
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    version = f"{programs.output(options.binary, '--version')} (commit {programs.commit()})"
+    if scenario in NEED_BASELINE:
+        version += f" against {programs.output(options.against, '--version')}"
+
+    # An unfinished run is recorded too, so that it replaces an earlier success.
+    figures: list[Figure] = []
+    unfinished = [Figure("Run", "did not finish", "finishes", False)]
+    try:
+        for figure in suite.scenarios[scenario](Trial(options.binary, options.against, options.work, options.scale)):
+            print(f"  {figure.name}: {figure.value}" + (f" ({verdict(figure)})" if figure.target else ""), flush=True)
+            figures.append(figure)
+        unfinished.clear()
+    finally:
+        result = {"scenario": scenario, "scale": options.scale, "version": version,
+                  "machine": tables.machine(options.work), "figures": [asdict(one) for one in figures + unfinished]}
+        with open(options.results, "a") as results:
+            print(json.dumps(result), file=results)
+    return all(figure.is_met for figure in figures)
+
+
+def passes(scenario: str, options: argparse.Namespace) -> bool:
+    print(scenario, flush=True)
+    directory = options.results.resolve().parent
+    directory.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=directory) as work, open(directory / f"{scenario}.log", "w") as log:
+        command = ["timeout", "--foreground", "--signal=KILL", str(SCENARIO_TIMEOUT),
+                   "unshare", "--mount-proc", "--net", "--pid", "--kill-child",
+                   sys.executable, "-B", *sys.argv, f"--scenarios={scenario}", f"--work={work}"]
+        if options.against:
+            command.append(f"--against={options.against}")
+        status = subprocess.call(command, env=os.environ | {"FLOTILLA_CONTEXTS": f"{work}/contexts.toml"}, stderr=log)
+    if status != 0:
+        print(f"  FAILED: see {log.name}", flush=True)
+    return status == 0
+
+
+def write_page(suite: Suite, file: Path) -> None:
+    """Writes the table from the latest result of each scenario at its largest scale."""
+    results = sorted(map(json.loads, file.read_text().splitlines()), key=lambda result: result["scale"])
+    latest = {result["scenario"]: result for result in results}
+    rows = []
+    for scenario in suite.scenarios:
+        if scenario not in latest:
+            rows.append([f"`{scenario}`", "", "not measured", ""])
+            continue
+        scale = latest[scenario]["scale"]
+        label = f"`{scenario}`" + (f" at scale {scale:g}" if scale < 1 else "")
+        for number, fields in enumerate(latest[scenario]["figures"]):
+            figure = Figure(**fields)
+            rows.append(["" if number else label, figure.name, figure.value, verdict(figure)])
+
+    machines = "; ".join(sorted({result["machine"] for result in latest.values()}))
+    versions = "; ".join(sorted({result["version"] for result in latest.values()}))
+    conditions = f"\n- Machine: {machines}\n- Versions: {versions}\n"
+    tables.replace(suite.name, tables.grid(["Scenario", "Measurement", "Result", "Target"], rows) + conditions)
+
+
+def main(suite: Suite) -> int:
+    options = parse_options(suite)
+    if options.work:
+        return 0 if measure(suite, options.scenarios[0], options) else 1
+    if options.scenarios and os.geteuid() != 0:
+        sys.exit("The benchmark creates namespaces, so it must run as root.")
+
+    # A scenario has no access to the network, so it cannot build these programs.
+    if "memory" in options.scenarios:
+        programs.go("publish")
+    if NEED_BASELINE.intersection(options.scenarios) and not options.against:
+        options.against = subprocess.check_output([programs.ROOT / "deploy/old-binary", "--release"], text=True).strip()
+
+    outcomes = [passes(scenario, options) for scenario in options.scenarios]
+    if options.write:
+        write_page(suite, options.results)
+    print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
+    return 0 if all(outcomes) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main(Suite("disk", __doc__, SCENARIOS)))

@@ -1,0 +1,91 @@
+"""Measures how long clients stall when a leader has a fault that never heals. Fails if Flotilla misses a target.
+Needs root, to create namespaces. docs/benchmarks.md describes the method."""
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+SHARED_MODULES = [str(HERE.parent / "peers"), str(HERE.parents[1] / "e2e/deploy")]
+sys.path += SHARED_MODULES
+
+import programs
+import report
+import systems
+from scenarios import CLUSTER_WIDE, FAULT_SECONDS, FAULTS, HAPROXY, SYSTEMS
+
+# The time that a trial may take in addition to its measurement.
+SETUP_TIMEOUT = 600
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--binary", type=Path, default=programs.FLOTILLA, help="the Flotilla executable")
+    parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=list(SYSTEMS), help="default: all")
+    parser.add_argument("--faults", nargs="+", choices=[*FAULTS, HAPROXY, *CLUSTER_WIDE], default=[*FAULTS, HAPROXY],
+                        help="default: all except packet-loss and overload")
+    parser.add_argument("--seconds", type=int, default=600, help="the duration of packet-loss and overload")
+    parser.add_argument("--jobs", type=int, default=1, help="the number of clusters that run at the same time")
+    parser.add_argument("--results", type=Path, default=programs.CACHE / "bench-faults/results.jsonl",
+                        help="the file to which results are appended; the logs are kept in the same directory")
+    parser.add_argument("--write", action="store_true", help="rewrite the tables of docs/benchmarks.md from that file")
+    return parser.parse_args()
+
+
+def passes(system: str, scenario: str, options: argparse.Namespace) -> bool:
+    seconds = options.seconds if scenario in CLUSTER_WIDE else FAULT_SECONDS
+    logs = options.results.resolve().parent / f"{system}-{scenario}"
+    logs.mkdir(parents=True, exist_ok=True)
+    command = ["timeout", "--foreground", "--signal=KILL", str(seconds + SETUP_TIMEOUT),
+               "unshare", "--mount-proc", "--pid", "--kill-child",
+               sys.executable, "-B", "-u", str(HERE / "trial.py"), system, scenario, str(seconds)]
+
+    with tempfile.TemporaryDirectory(dir=logs) as work, open(logs / "trial.log", "w") as output:
+        environment = {"PYTHONPATH": os.pathsep.join(SHARED_MODULES), "FLOTILLA_BIN": str(options.binary.resolve()),
+                       "FLOTILLA_WORK": work, "FLOTILLA_CONTEXTS": f"{work}/contexts.toml"}
+        trial = subprocess.run(command, env=os.environ | environment, stdout=output, stderr=output)
+        for log in Path(work).glob("*.log"):
+            shutil.copy(log, logs)
+        if trial.returncode != 0:
+            print(f"{SYSTEMS[system]}, {scenario}\n  FAILED: the trial did not finish; see {output.name}", flush=True)
+            return False
+        line = Path(work, "result.json").read_text()
+
+    with open(options.results, "a") as results:
+        results.write(f"{line}\n")
+    result = report.parse(line)
+    print(report.describe(result), flush=True)
+    return not result.missed_targets()
+
+
+def main() -> int:
+    options = parse_options()
+    if options.systems and os.geteuid() != 0:
+        sys.exit("The benchmark creates network namespaces, so it must run as root.")
+    if "nats" in options.systems:
+        # A trial has no access to the network, so it cannot build the server.
+        os.environ["NATS_SERVER"] = str(systems.Nats().program())
+
+    trials = [(system, scenario) for system in options.systems for scenario in options.faults
+              if system == "flotilla" or scenario in FAULTS]
+    # The overload would disturb other clusters, so it runs alone.
+    overload = ("flotilla", "overload")
+    with ThreadPoolExecutor(options.jobs) as pool:
+        concurrent = [trial for trial in trials if trial != overload]
+        outcomes = list(pool.map(lambda trial: passes(trial[0], trial[1], options), concurrent))
+    if overload in trials:
+        outcomes.append(passes(*overload, options))
+
+    if options.write:
+        report.write_page(options.results)
+    print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
+    return 0 if all(outcomes) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,138 @@
+"""The programs of a run: where each is, how it is built or fetched, and why it cannot be had.
+
+What is built or fetched lands in ${FLOTILLA_CACHE:-~/.cache/flotilla}, beside what `deploy/bootstrap peers` installs.
+"""
+
+import functools
+import hashlib
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+CACHE = Path(os.environ.get("FLOTILLA_CACHE") or USER_CACHE / "flotilla")
+BUILT = CACHE / "peers"
+TARGET = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
+FLOTILLA = os.environ.get("FLOTILLA_BINARY") or f"{TARGET}/release/flotilla"
+NATS_TOOL_VERSION = "0.5.1"
+
+
+class Missing(Exception):
+    """A program cannot be had on this machine."""
+
+
+def output(*command: str | Path, folder: Path | None = None, **environment: str) -> str:
+    """What a command prints."""
+    name = os.path.basename(command[0])
+    try:
+        done = subprocess.run(command, cwd=folder, env=os.environ | environment, capture_output=True, text=True,
+                              check=False)
+    except OSError as error:
+        raise Missing(f"{name} does not run: {error.strerror}") from error
+    if done.returncode != 0:
+        raise Missing(f"{name} failed: {(done.stderr or done.stdout).strip()[-300:]}")
+    return done.stdout.strip()
+
+
+def installed(prefix: str, program: str) -> Path:
+    path = CACHE / prefix / "bin" / program
+    if not path.exists():
+        raise Missing(f"{program} is not installed; `deploy/bootstrap peers` installs it with micromamba")
+    return path
+
+
+def go_compiler() -> str:
+    """Where a machine has no Go, `deploy/bootstrap peers` installs one into the cache."""
+    return shutil.which("go") or str(installed("tools", "go"))
+
+
+@functools.cache
+def go(program: str, package: str = ".") -> Path:
+    output(go_compiler(), "build", "-o", BUILT / program, package, folder=HERE / "publish")
+    return BUILT / program
+
+
+def nats() -> Path:
+    """NATS' command line. It is no tool of publish/go.mod, where its dependencies would set the peers' versions."""
+    folder = BUILT / f"nats-{NATS_TOOL_VERSION}"
+    if not (folder / "nats").exists():
+        output(go_compiler(), "install", f"github.com/nats-io/natscli/nats@v{NATS_TOOL_VERSION}", GOBIN=str(folder))
+    return folder / "nats"
+
+
+@functools.cache
+def lapin() -> Path:
+    output("cargo", "build", "-q", "--release", "--locked", "--target-dir", BUILT / "lapin", folder=HERE / "lapin")
+    return BUILT / "lapin" / "release" / "publish-lapin"
+
+
+def delay() -> Path:
+    BUILT.mkdir(parents=True, exist_ok=True)
+    output("cc", "-O2", "-Wall", "-o", BUILT / "delay", HERE / "delay.c")
+    return BUILT / "delay"
+
+
+@functools.cache
+def body_files(size: int) -> list[str]:
+    """Files of random bytes for PerfTest. Together they far exceed the 64 KiB in which LZ4 finds repetitions."""
+    folder = BUILT / "bodies"
+    folder.mkdir(parents=True, exist_ok=True)
+    files = [folder / f"{size}-{number}" for number in range(512)]
+    for file in files:
+        file.write_bytes(os.urandom(size))
+    return list(map(str, files))
+
+
+def use_kafka(version: str) -> None:
+    """Chooses the version of Kafka's broker and clients. An empty one is that of tests/clients/peer/pom.xml."""
+    os.environ["PEER_KAFKA_VERSION"] = version
+    kafka_jars.cache_clear()
+    java_classes.cache_clear()
+
+
+@functools.cache
+def kafka_jars() -> Path:
+    return Path(output(ROOT / "tests" / "clients" / "peer" / "lib"))
+
+
+@functools.cache
+def perf_test_jars() -> Path:
+    pom = HERE / "perf-test" / "pom.xml"
+    jars = BUILT / f"perf-test-{hashlib.sha256(pom.read_bytes()).hexdigest()[:12]}"
+    if not (jars / "complete").exists():
+        output("mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", "-DincludeScope=runtime",
+               f"-DoutputDirectory={jars}")
+        (jars / "complete").touch()
+    return jars
+
+
+@functools.cache
+def java_classes() -> Path:
+    output("javac", "-proc:none", "-cp", f"{kafka_jars()}/*", "-d", BUILT / "java", *(HERE / "java").glob("*.java"))
+    return BUILT / "java"
+
+
+def java(jars: Path, main_class: str, options: list[str], *classes: Path) -> list[str]:
+    """The command of a Java client. The locale fixes how the client prints numbers."""
+    if not shutil.which("java"):
+        raise Missing("java is not installed")
+    return ["java", "-Xmx1g", "-Duser.language=en", "-Duser.country=US", "-Dfile.encoding=UTF-8", *options,
+            "-cp", os.pathsep.join([*map(str, classes), f"{jars}/*"]), main_class]
+
+
+def version_in_name(folder: Path, name: str) -> str:
+    """The version of the file NAME-VERSION in a folder."""
+    for path in folder.glob(f"{name}-[0-9]*"):
+        return path.stem.removeprefix(f"{name}-")
+    raise Missing(f"{name} is not installed")
+
+
+def commit() -> str:
+    """The commit of the measured executable."""
+    try:
+        return os.environ.get("FLOTILLA_COMMIT") or output("git", "rev-parse", "--short", "HEAD", folder=ROOT)
+    except Missing:
+        return "unknown"

@@ -1,0 +1,138 @@
+"""Runs the code and the configuration of docs/outbox.md: PostgreSQL, Debezium in Kafka Connect, and a Celery worker.
+
+Connect and the worker are killed once, and then run through the faults of the cluster. Each committed order must be in
+the queue exactly once and get an invoice. An order that was rolled back must get neither.
+"""
+
+import json
+import os
+import re
+import runpy
+import shutil
+import signal
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+from scenario import APPLICATION_PORTS, WORK, Cluster, Load, Process, assert_each_once, java, report, started, until
+from topics import CommittedReader
+
+GUIDE = Path(__file__).resolve().parents[3] / "docs/outbox.md"
+POSTGRES_PORT, CONNECT_PORT = APPLICATION_PORTS
+DATABASE = f"postgresql://postgres@127.0.0.1:{POSTGRES_PORT}/postgres"
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def write_files_of_guide(cluster: Cluster) -> None:
+    """Saves each code block that follows a file name, with this run's ports in place of the default ports."""
+    ports = {"5432": POSTGRES_PORT, "8083": CONNECT_PORT}
+    for index, node in enumerate(cluster.nodes):
+        ports[str(9092 + index)] = int(node["kafka"].rpartition(":")[2])
+        ports[str(5672 + index)] = int(node["amqp"].rpartition(":")[2])
+    for name, text in re.findall(r"`(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE.read_text(), re.S):
+        (WORK / name).write_text(re.sub(r"\d+", lambda number: str(ports.get(number[0], number[0])), text))
+
+    (WORK / "plugins").mkdir()
+    (WORK / "plugins/debezium").symlink_to(Path(os.environ["JAVA_DEBEZIUM"], "lib"))
+    # These settings only shorten the start.
+    with (WORK / "connect.properties").open("a") as properties:
+        properties.write("plugin.discovery=service_load\noffset.storage.partitions=3\n")
+
+
+def start_postgres() -> None:
+    postgres = shutil.which("postgres")
+    assert postgres, "postgres is not installed: run deploy/bootstrap applications"
+    programs = Path(postgres).resolve().parent
+    # PostgreSQL refuses to run as root. In a user namespace it has another id, and can still read root's cache.
+    as_user = ["unshare", "--map-user=65534"] if os.geteuid() == 0 else []
+    data = ["-D", WORK / "postgres"]
+    options = ["--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync"]
+    subprocess.run([*as_user, programs / "initdb", *data, *options], stdout=subprocess.DEVNULL, check=True)
+
+    settings = [f"--port={POSTGRES_PORT}", "--listen_addresses=127.0.0.1", "--unix_socket_directories="]
+    settings += ["--wal_level=logical", "--fsync=off"]
+    server = Process("postgres", [*as_user, programs / "postgres", *data, *settings], signal.SIGQUIT)
+    until("PostgreSQL is ready", lambda: server.find("ready to accept connections"))
+
+
+def connect_api(path: str, body: bytes | None = None) -> Any:
+    """Returns None if the Connect worker cannot answer a GET yet."""
+    url = f"http://127.0.0.1:{CONNECT_PORT}/{path}"
+    try:
+        return json.load(HTTP.open(urllib.request.Request(url, body, {"Content-Type": "application/json"}), timeout=120))
+    except OSError:
+        if body:
+            raise
+        return None
+
+
+def start_connect(name: str) -> Process:
+    connect = java(name, "connect", "org.apache.kafka.connect.cli.ConnectDistributed", "connect.properties")
+    until("Connect is ready", lambda: connect.find("Kafka Connect started") and connect_api("health"))
+    return connect
+
+
+def start_worker(name: str) -> Process:
+    return Process(name, [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--concurrency=2", "--loglevel=info"])
+
+
+def is_rolled_back(order: int) -> bool:
+    return order % 10 == 9
+
+
+class Shop:
+    """Places orders with the guide's function, and reads the invoices."""
+
+    def __init__(self) -> None:
+        self.writer = psycopg.connect(DATABASE, autocommit=True)
+        self.reader = psycopg.connect(DATABASE, autocommit=True)
+        self.writer.execute((WORK / "schema.sql").read_text())
+        self.place_order = runpy.run_path(str(WORK / "shop.py"))["place_order"]
+
+    def write(self, order: int) -> None:
+        with self.writer.transaction(force_rollback=is_rolled_back(order)):
+            self.place_order(self.writer, order)
+
+    def invoices(self) -> list[int]:
+        """Fails if the connector's task has failed, because Connect does not restart it."""
+        for task in (connect_api("connectors/outbox/status") or {}).get("tasks", []):
+            assert task["state"] != "FAILED", task["trace"]
+        return [order for (order,) in self.reader.execute("SELECT order_id FROM invoices")]
+
+
+def is_queue_empty(cluster: Cluster) -> bool:
+    stats = json.loads(cluster.cli("queue", "describe", "invoices", "-o", "json"))["queue"].get("standing")
+    return bool(stats) and not any(stats["counts"][state] for state in ("ready", "unacked", "delayed"))
+
+
+with started() as cluster:
+    write_files_of_guide(cluster)
+    start_postgres()
+    shop = Shop()
+    cluster.cli("queue", "declare", "invoices")
+    worker = start_worker("celery")
+    connect = start_connect("connect")
+    connect_api("connectors", (WORK / "connector.json").read_bytes())
+
+    with Load(shop.write, lambda: max(shop.invoices(), default=-1), interval_s=0.1) as load:
+        # The first orders come from Debezium's snapshot of the table, and later ones from the write-ahead log.
+        load.await_progress()
+        load.await_progress()
+        connect.kill()
+        worker.kill()
+        start_worker("restarted-celery")
+        start_connect("restarted-connect")
+        load.await_progress()
+        cluster.kill_and_roll("invoices", load)
+
+    committed = [order for order in range(load.written) if not is_rolled_back(order)]
+    until("the last order has an invoice", lambda: committed[-1] in shop.invoices())
+    until("the worker has acknowledged all tasks", lambda: is_queue_empty(cluster))
+    tasks = CommittedReader(cluster, "invoices", 1).finish()
+    assert_each_once("tasks in the queue", (json.loads(task)[0][0] for task in tasks), committed)
+    assert_each_once("invoices", shop.invoices(), committed)
+    report(f"ok: {len(committed)} of {load.written} orders committed, each with one task and one invoice")
