@@ -136,7 +136,8 @@ bench-rules: build
 	@deploy/bootstrap test
 	@tests/clients/run --python $(abspath tests/bench/rules/main.py) --binary $(abspath $(TARGET))/release/flotilla
 
-# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns; rewrites the tables of docs/benchmarks.md.
+# Flotilla beside Apache Kafka, NATS, RabbitMQ and Valkey, three rounds in turns.
+# Rewrites the tables of docs/internals/benchmarks.md.
 # Takes hours. ARGS='--table work' makes one table; ARGS='--against BINARY' compares with another Flotilla.
 bench-peers: build
 	@deploy/bootstrap peers
@@ -181,7 +182,8 @@ endurance: $(if $(BINARY),,build)
 	@FLOTILLA_BIN=$(abspath $(PACKED)) tests/scenarios/endurance/run $(ARGS)
 
 # make sim SEEDS=1..60, then make sim-seed SEED=7 for the story of one, make sim-shrink SEED=7 for its shortest schedule.
-# ARGS are further arguments: docs/simulation.md. OPTIMIZED=1 runs seeds twice as fast, after a much longer build.
+# ARGS are further arguments: docs/internals/simulation.md.
+# OPTIMIZED=1 runs seeds twice as fast, after a much longer build.
 SIM = cargo run $(SIMULATION) $(if $(IS_OPTIMIZED),--config profile.sim.opt-level=2 --config profile.sim.lto=false) --
 sim:
 	$(SIM) run --seeds $(or $(SEEDS),1..60) $(ARGS)

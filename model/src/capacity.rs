@@ -5,7 +5,7 @@
 
 pub const WARNING_PERCENT: u64 = 80;
 
-/// A limit on something that accumulates. docs/limits.md has a row for each.
+/// A limit on something that accumulates. docs/reference/limits.md has a row for each.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The name in metrics and JSON, which must never change.
@@ -193,13 +193,13 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_limit() {
-        let manual = include_str!("../../docs/limits.md");
+        let manual = include_str!("../../docs/reference/limits.md");
         let definitions = include_str!("capacity.rs").split("\npub static ").skip(1);
         let names: Vec<&str> = definitions.filter_map(|definition| definition.split('"').nth(1)).collect();
 
         assert!(names.contains(&TOPICS.name));
         for name in names {
-            assert!(manual.contains(&format!("| `{name}` |")), "docs/limits.md has no row for {name}");
+            assert!(manual.contains(&format!("| `{name}` |")), "docs/reference/limits.md has no row for {name}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Everything that can go wrong in the world, as data: a schedule of these is a run, and can be printed, counted and
 //! shortened. Owns no behaviour: `world` inflicts, `nemesis` chooses. Numbers in brackets are the cases of
-//! docs/simulation.md.
+//! docs/internals/simulation.md.
 
 use std::fmt;
 

@@ -61,7 +61,7 @@ enum Command {
     Shrink(shrink::Options),
     /// Runs the kept schedule of each planted bug, or searches for a new one. Needs the feature `planted`.
     Mutants(mutants::Options),
-    /// Lists the scenarios of the nemesis with the cases of docs/simulation.md that they show.
+    /// Lists the scenarios of the nemesis with the cases of docs/internals/simulation.md that they show.
     Scenarios,
     /// Lists the workloads that each seed draws.
     Workloads {

@@ -61,7 +61,7 @@ const SKEWING_SALT: u64 = 0x736b_6577;
 pub struct Scenario {
     /// As the story and the tables call it.
     pub name: &'static str,
-    /// The cases of docs/simulation.md that it shows.
+    /// The cases of docs/internals/simulation.md that it shows.
     pub cases: &'static [u8],
     play: fn(&mut Stage<'_>),
 }

@@ -231,7 +231,7 @@ pub fn linked(tree: &Tree) -> Vec<String> {
 
 pub fn explained(tree: &Tree) -> Vec<String> {
     let manifest = tree.text("Cargo.toml");
-    let explained = tree.text("docs/dependencies.md");
+    let explained = tree.text("docs/internals/dependencies.md");
     let section = manifest.split("[workspace.dependencies]").nth(1).unwrap_or_default();
     let section = section.split("\n[").next().unwrap_or_default();
     section
@@ -240,7 +240,7 @@ pub fn explained(tree: &Tree) -> Vec<String> {
         .filter(|name| !name.is_empty() && !name.starts_with('#'))
         .filter(|name| !CRATES.iter().any(|(ours, _)| ours.replace('/', "-") == *name))
         .filter(|name| !explained.contains(&format!("`{name}`")))
-        .map(|name| format!("docs/dependencies.md: no line on `{name}`"))
+        .map(|name| format!("docs/internals/dependencies.md: no line on `{name}`"))
         .collect()
 }
 

@@ -37,7 +37,8 @@ pub fn watched(tree: &Tree) -> Vec<String> {
         for source in tree.below(folder) {
             let is_server = !NOT_THE_SERVER.iter().any(|other| source.path.starts_with(other));
             if is_server && has_unwatched(source, spawns) {
-                violations.push(format!("{}: a task is spawned without a watch; see docs/development.md", source.path));
+                let rules = "docs/internals/development.md";
+                violations.push(format!("{}: a task is spawned without a watch; see {rules}", source.path));
             }
         }
     }

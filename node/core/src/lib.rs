@@ -1,5 +1,5 @@
 //! The server without its client protocols (ADR 026). Each protocol is a separate crate that calls the modules here
-//! (ADR 017). ARCHITECTURE.md has a map of the modules, and docs/development.md says what each may import.
+//! (ADR 017). ARCHITECTURE.md has a map of the modules, and docs/internals/development.md says what each may import.
 //!
 //! The core never writes a replica's log or replicated state itself; it proposes commands through the `raft` crate. It
 //! has no global state, and reaches the network, clocks and disk through the trait objects in `seams`. The simulation

@@ -1,4 +1,4 @@
-//! The limits of decoding. `docs/decoding.md` lists those that users can notice.
+//! The limits of decoding. `docs/operate/decoding.md` lists those that users can notice.
 
 /// A key or a value. Kafka producers send no larger records by default.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;

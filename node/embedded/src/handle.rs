@@ -31,7 +31,7 @@ impl Flotilla {
         Self::open_with(folder, "").await
     }
 
-    /// Like [`open`](Self::open), with the text of a server's configuration file (docs/settings.md). Only the
+    /// Like [`open`](Self::open), with the text of a server's configuration file (docs/reference/settings.md). Only the
     /// listeners that it names are opened. The environment is not read.
     ///
     /// ```

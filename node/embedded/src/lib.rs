@@ -14,8 +14,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! For a cluster, the first line becomes [`Flotilla::connect`]. Delivery is at least once. docs/embedded.md has the
-//! guarantees, the features and the way from one process to three nodes.
+//! For a cluster, the first line becomes [`Flotilla::connect`]. Delivery is at least once. docs/develop/embedded.md has
+//! the guarantees, the features and the way from one process to three nodes.
 //!
 //! The library installs nothing in its host: no allocator, signal handler, subscriber, panic hook or crypto provider.
 #![forbid(unsafe_code)]

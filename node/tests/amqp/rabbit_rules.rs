@@ -1,4 +1,4 @@
-//! The rules of a RabbitMQ queue with at most one consumer. docs/rabbitmq-reference.md lists the differences.
+//! The rules of a RabbitMQ queue with at most one consumer. docs/reference/rabbitmq.md lists the differences.
 //! Pure: `differential` runs the same commands on this model and on a broker.
 
 use std::collections::BTreeMap;

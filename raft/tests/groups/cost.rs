@@ -54,5 +54,5 @@ fn one_entry_costs_what_is_written_down() {
             changed.push(format!("{name}: {cost:.2} instead of {expected}"));
         }
     }
-    assert!(changed.is_empty(), "{changed:?}: fix the regression, or update COSTS and docs/benchmarks.md");
+    assert!(changed.is_empty(), "{changed:?}: fix the regression, or update COSTS and docs/internals/benchmarks.md");
 }

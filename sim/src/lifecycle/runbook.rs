@@ -1,4 +1,4 @@
-//! An operator who follows docs/runbook.md and docs/recovery.md, and acts on what the admin API reports.
+//! An operator who follows docs/runbook.md and docs/operate/recovery.md, and acts on what the admin API reports.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -110,7 +110,7 @@ async fn finish_maintenance(world: &SharedWorld, health: &Health, operations: &[
     }
 }
 
-/// docs/older-clusters.md asks for this step after a cluster below storage level 4 has lost initial nodes.
+/// docs/operate/older-clusters.md asks for this step after a cluster below storage level 4 has lost initial nodes.
 async fn lower_default_replication(world: &SharedWorld) {
     let image = world.with(|world| world.image.clone());
     let nodes = image.nodes.len();

@@ -1,4 +1,4 @@
-//! The scenarios of faults. Numbers are the cases of docs/simulation.md.
+//! The scenarios of faults. Numbers are the cases of docs/internals/simulation.md.
 //! `Stage` cuts off any fault that would last beyond the time of healing.
 
 use rand::RngExt;

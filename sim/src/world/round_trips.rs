@@ -1,6 +1,6 @@
-//! A run of its own, which counts the round trips between nodes that operations take (docs/networks.md). The links
-//! between nodes have a fixed latency, disks have none, and clients have one tick. The time of an operation therefore
-//! shows how many messages between nodes it has waited for. Every row is measured, even if another one fails.
+//! A run of its own, which counts the round trips between nodes that operations take (docs/operate/networks.md). The
+//! links between nodes have a fixed latency, disks have none, and clients have one tick. The time of an operation
+//! therefore shows how many messages between nodes it has waited for. Every row is measured, even if another one fails.
 
 use std::cell::RefCell;
 use std::rc::Rc;

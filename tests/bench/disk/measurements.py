@@ -1,4 +1,4 @@
-"""The scenarios and their targets. docs/benchmarks.md describes the method."""
+"""The scenarios and their targets. docs/internals/benchmarks.md describes the method."""
 
 import shutil
 import subprocess

@@ -1,5 +1,5 @@
 """Measures disk usage, compression and memory, and fails if Flotilla misses a target. Needs root, to create namespaces,
-and 20 GB of disk space. docs/benchmarks.md describes the method."""
+and 20 GB of disk space. docs/internals/benchmarks.md describes the method."""
 
 import argparse
 import json
@@ -22,7 +22,7 @@ SCENARIO_TIMEOUT = 2 * 3600
 
 @dataclass
 class Suite:
-    """The scenarios of `make bench-NAME`, whose table in docs/benchmarks.md has the same name."""
+    """The scenarios of `make bench-NAME`, whose table in docs/internals/benchmarks.md has the same name."""
 
     name: str
     description: str
@@ -40,7 +40,7 @@ def parse_options(suite: Suite) -> argparse.Namespace:
     parser.add_argument("--scale", type=float, default=1, help="a factor up to 1 for the amounts of data")
     parser.add_argument("--results", type=Path, default=programs.CACHE / f"bench-{suite.name}/results.jsonl",
                         help="the file to which results are appended; the logs and the data use the same directory")
-    parser.add_argument("--write", action="store_true", help="rewrite the table of docs/benchmarks.md from that file")
+    parser.add_argument("--write", action="store_true", help="rewrite the table of benchmarks.md from that file")
     # The data directory of a process that runs one scenario inside its namespaces.
     parser.add_argument("--work", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()

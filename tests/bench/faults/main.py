@@ -1,5 +1,5 @@
 """Measures how long clients stall when a leader has a fault that never heals. Fails if Flotilla misses a target.
-Needs root, to create namespaces. docs/benchmarks.md describes the method."""
+Needs root, to create namespaces. docs/internals/benchmarks.md describes the method."""
 
 import argparse
 import os
@@ -33,7 +33,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=1, help="the number of clusters that run at the same time")
     parser.add_argument("--results", type=Path, default=programs.CACHE / "bench-faults/results.jsonl",
                         help="the file to which results are appended; the logs are kept in the same directory")
-    parser.add_argument("--write", action="store_true", help="rewrite the tables of docs/benchmarks.md from that file")
+    parser.add_argument("--write", action="store_true", help="rewrite the tables of benchmarks.md from that file")
     return parser.parse_args()
 
 

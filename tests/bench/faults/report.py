@@ -1,4 +1,4 @@
-"""Formats results for the terminal and for docs/benchmarks.md."""
+"""Formats results for the terminal and for docs/internals/benchmarks.md."""
 
 import json
 from pathlib import Path

@@ -26,7 +26,7 @@ READ_BACK_TIMEOUT = 90
 
 
 def start_haproxy() -> None:
-    page = (REPOSITORY / "docs/networks.md").read_text()
+    page = (REPOSITORY / "docs/operate/networks.md").read_text()
     [config] = re.findall(r"```haproxy\n(.*?)```", page, re.S)
     (WORK / "haproxy.cfg").write_text(config)
     subprocess.run(["haproxy", "-D", "-f", WORK / "haproxy.cfg"], check=True)

@@ -1,4 +1,4 @@
-"""Formats the headline results for the terminal, README.md, docs/performance.md and docs/benchmarks.md.
+"""Formats the headline results for the terminal, README.md, docs/start/performance.md and docs/internals/benchmarks.md.
 
 Every page shows every headline workload, so a summary cannot omit a loss.
 """
@@ -12,7 +12,9 @@ from headline_results import Results, Spread
 from programs import ROOT
 
 NOT_MEASURED = "not measured"
-CHART = "![Flotilla's throughput relative to Kafka, RabbitMQ, NATS and Valkey in each workload](docs/headlines.svg)\n"
+CHART = (
+    "![Flotilla's throughput relative to Kafka, RabbitMQ, NATS and Valkey in each workload](docs/start/headlines.svg)\n"
+)
 
 
 def both(workload: str, network: str) -> list[Case]:
@@ -117,9 +119,9 @@ def write(results: Results) -> None:
         pairs = [both(name, network) for network in NETWORKS]
         bars = [chart.Bar(results.ratio(*cases), results.figure(cases[0], "records_per_s").median) for cases in pairs]
         rows.append(chart.Row(workload.peer, workload.title, bars))
-    (ROOT / "docs" / "headlines.svg").write_text(chart.draw(list(NETWORKS.values()), rows), encoding="utf-8")
+    (ROOT / "docs/start/headlines.svg").write_text(chart.draw(list(NETWORKS.values()), rows), encoding="utf-8")
 
     footer = tables.bullets(conditions(results))
     tables.replace("headlines", full(results))
     tables.replace("headlines", CHART + footer, ROOT / "README.md")
-    tables.replace("headlines", summary(results) + footer, ROOT / "docs" / "performance.md")
+    tables.replace("headlines", summary(results) + footer, ROOT / "docs/start/performance.md")

@@ -1,4 +1,5 @@
-"""Reports as tables: those of docs/benchmarks.md, each between two marks of its own, and those of the terminal."""
+"""Reports as tables: those of docs/internals/benchmarks.md, each between two marks of its own, and those of
+the terminal."""
 
 import os
 import re
@@ -10,7 +11,7 @@ from pathlib import Path
 from clients import Report
 from programs import ROOT
 
-PAGE = ROOT / "docs" / "benchmarks.md"
+PAGE = ROOT / "docs/internals/benchmarks.md"
 END = "<!-- end -->"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),

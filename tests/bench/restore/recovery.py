@@ -1,5 +1,5 @@
 """Measures the archive and a restore on S3 storage that sometimes fails, and fails if Flotilla misses a target. Needs
-root, to create namespaces, and 25 GB of disk space. docs/benchmarks.md describes the method."""
+root, to create namespaces, and 25 GB of disk space. docs/internals/benchmarks.md describes the method."""
 
 import os
 import shutil

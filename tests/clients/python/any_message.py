@@ -1,5 +1,5 @@
 """Writes odd bytes, names and sizes with each protocol, and reads them in every way. A documented limit refuses a
-write, or each reader gets the message whole, as docs/messages.md says.
+write, or each reader gets the message whole, as docs/reference/messages.md says.
 
 Needs FLOTILLA_NATS, FLOTILLA_REDIS, FLOTILLA_BOOTSTRAP and FLOTILLA_AMQP. FLOTILLA_SEED chooses the random messages.
 """

@@ -1,7 +1,7 @@
 """Sends seeded random sequences of JetStream requests to Flotilla and to a real nats-server, and compares the results.
 
 Usage: nats_sequences.py NATS_SERVER COUNT, with FLOTILLA_NATS. FLOTILLA_SEED is the first of COUNT seeds.
-Only an entry of ALLOWED excuses a difference, and each entry quotes a row of docs/nats-reference.md.
+Only an entry of ALLOWED excuses a difference, and each entry quotes a row of docs/reference/nats.md.
 """
 
 import json
@@ -554,10 +554,10 @@ def nats_server(program):
 
 
 def main():
-    page = Path(__file__).parents[3] / "docs/nats-reference.md"
+    page = Path(__file__).parents[3] / "docs/reference/nats.md"
     manual = page.read_text().partition("## Differences from NATS")[2]
     for name, entry in ALLOWED.items():
-        assert f"\n| {entry.row} |" in manual, f"docs/nats-reference.md has no row for {name}"
+        assert f"\n| {entry.row} |" in manual, f"docs/reference/nats.md has no row for {name}"
 
     first, count, start = int(os.environ.get("FLOTILLA_SEED", "1")), int(sys.argv[2]), time.monotonic()
     nodes = os.environ["FLOTILLA_NATS"].split(",")

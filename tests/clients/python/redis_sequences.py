@@ -30,10 +30,10 @@ KINDS_MAX = 10
 Allowed = namedtuple("Allowed", "page row")
 ALLOWED = {
     "set_on_stream": Allowed("redis-keys.md", "`SET` on a stream, a queue or a topic"),
-    "claim_ties": Allowed("redis-reference.md", "Order of entries with `CLAIM`"),
-    "mistakes": Allowed("redis-reference.md", "Invalid commands"),
-    "no_key_text": Allowed("redis-reference.md", "`XGROUP` on a missing key"),
-    "noack_settles": Allowed("redis-reference.md", "`NOACK`"),
+    "claim_ties": Allowed("redis.md", "Order of entries with `CLAIM`"),
+    "mistakes": Allowed("redis.md", "Invalid commands"),
+    "no_key_text": Allowed("redis.md", "`XGROUP` on a missing key"),
+    "noack_settles": Allowed("redis.md", "`NOACK`"),
     "subscribed_exec": Allowed("redis-channels.md", "`EXEC` by a subscriber in RESP2"),
     "empty_channel": Allowed("redis-channels.md", "The pattern `*`"),
 }
@@ -341,9 +341,9 @@ def redis_server(program):
 
 
 def undocumented():
-    docs = Path(__file__).parents[3] / "docs"
+    docs = Path(__file__).parents[3] / "docs/reference"
     is_there = lambda page, row: (docs / page).exists() and f"\n| {row} |" in (docs / page).read_text()
-    return [f"docs/{page} has no row {row!r}" for page, row in ALLOWED.values() if not is_there(page, row)]
+    return [f"docs/reference/{page} has no row {row!r}" for page, row in ALLOWED.values() if not is_there(page, row)]
 
 
 def main():

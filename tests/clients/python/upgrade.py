@@ -70,7 +70,7 @@ logins = Logins()
 def kafka_settings(login: Login | None) -> dict[str, str | int]:
     settings: dict[str, str | int] = {"bootstrap.servers": BOOTSTRAP, "log_level": 2}
     # All nodes restart within seconds, so librdkafka would bootstrap again, and can hang there
-    # (docs/operations.md#client-failover-during-a-restart).
+    # (docs/operate/operations.md#client-failover-during-a-restart).
     settings["metadata.recovery.strategy"] = "none"
     if login:
         settings |= {"security.protocol": "SASL_SSL", "ssl.ca.location": login.ca, "sasl.mechanism": "SCRAM-SHA-256"}

@@ -29,7 +29,7 @@ LOCALHOST, ALIAS = "127.0.0.1", "127.0.0.2"
 
 def example(language: str) -> str:
     """The manual's first code block in that language."""
-    return re.findall(f"```{language}\n(.*?)```", (REPOSITORY / "docs/testing.md").read_text(), re.S)[0]
+    return re.findall(f"```{language}\n(.*?)```", (REPOSITORY / "docs/develop/testing.md").read_text(), re.S)[0]
 
 
 def is_open(host: str, port: int) -> bool:

@@ -1,4 +1,5 @@
-"""Reads table.txt, and finds the kinds and verbs of the product that it lacks. As a program, writes docs/kinds.md."""
+"""Reads table.txt, and finds the kinds and verbs of the product that it lacks.
+As a program, writes docs/reference/kinds.md."""
 
 import re
 import sys

@@ -27,9 +27,10 @@ def files() -> Iterator[Path]:
 
 
 def pages() -> list[Path]:
-    """The pages of the manual."""
+    """The pages of the manual, at any depth. The architecture decision records have their own index."""
     at_the_top = [REPOSITORY / name for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")]
-    return [*at_the_top, *sorted(REPOSITORY.glob("docs/*.md"))]
+    in_docs = [page for page in REPOSITORY.glob("docs/**/*.md") if not page.is_relative_to(REPOSITORY / "docs/adr")]
+    return [*at_the_top, *sorted(in_docs)]
 
 
 def prose(page: Path) -> str:

@@ -7,15 +7,15 @@ use std::process::Command;
 
 use harness::{Cluster, Options, binary, free_ports, repository};
 
-const WORKER: &str = "docs/worker.md";
+const WORKER: &str = "docs/develop/worker.md";
 /// These pages run on the same four machines, in this order. The first page sets up a secure cluster, and its last
 /// section replaces that cluster with one without security. The other pages share the second cluster, which
 /// `enable-security.md` secures for the last page.
 const ON_MACHINES: [&str; 9] = [
     "docs/cluster.md",
-    "docs/operations.md",
-    "docs/monitoring.md",
-    "docs/upgrades.md",
+    "docs/operate/operations.md",
+    "docs/operate/monitoring.md",
+    "docs/operate/upgrades.md",
     "docs/runbook.md",
     BACKUP,
     RESTORE,
@@ -24,15 +24,16 @@ const ON_MACHINES: [&str; 9] = [
 ];
 /// This page and `RESTORE` start their dev clusters with an archive location and an encryption key.
 const BACKUP: &str = "docs/backup.md";
-const RESTORE: &str = "docs/restore.md";
+const RESTORE: &str = "docs/operate/restore.md";
 /// This page starts its dev cluster with a secret.
-const PERMISSIONS: &str = "docs/permissions.md";
+const PERMISSIONS: &str = "docs/operate/permissions.md";
 /// This section runs on a dev cluster, even in a page of `ON_MACHINES`.
 const ON_ONE_MACHINE: &str = "\n## On one machine\n";
 /// `tests/e2e/deploy` follows this page on booted systems.
 const INSTALL: &str = "docs/install.md";
 /// These pages need the system that their reader moves from.
-const BESIDE_A_PEER: [&str; 3] = ["docs/from-kafka.md", "docs/from-redis.md", "docs/from-nats.md"];
+const BESIDE_A_PEER: [&str; 3] =
+    ["docs/develop/from-kafka.md", "docs/develop/from-redis.md", "docs/develop/from-nats.md"];
 
 /// Runs a script of this folder behind `wrapper`. The script may import the modules of `tests/e2e/deploy`.
 fn passes(wrapper: &mut Command, script: &str, arguments: &[&str]) {
@@ -65,6 +66,20 @@ fn archive_settings(folder: &Path) -> &'static [&'static str] {
     vec![setting("archive.to", "vault"), setting("archive.key_file", "archive.key")].leak()
 }
 
+/// The Markdown files in `directory` and below it, as paths from the root of the repository.
+fn pages_in(directory: &str) -> Vec<String> {
+    let mut pages = Vec::new();
+    for entry in fs::read_dir(repository().join(directory)).expect("a directory of the manual") {
+        let path = format!("{directory}/{}", entry.expect("a file").file_name().to_string_lossy());
+        if repository().join(&path).is_dir() {
+            pages.extend(pages_in(&path));
+        } else if path.ends_with(".md") {
+            pages.push(path);
+        }
+    }
+    pages
+}
+
 #[test]
 fn the_manual_has_no_broken_link() {
     passes(&mut Command::new("env"), "links.py", &[]);
@@ -82,9 +97,7 @@ fn the_manual_runs_the_readme() {
 
 #[test]
 fn the_manual_runs_on_a_dev_cluster() {
-    let files = fs::read_dir(repository().join("docs")).expect("the manual's folder");
-    let names = files.map(|file| format!("docs/{}", file.expect("a file").file_name().to_string_lossy()));
-    for page in names.filter(|name| name.ends_with(".md")) {
+    for page in pages_in("docs") {
         let mut others = [WORKER, INSTALL].into_iter().chain(ON_MACHINES).chain(BESIDE_A_PEER);
         let runs_elsewhere = others.any(|other| page == other);
         let text = fs::read_to_string(repository().join(&page)).expect("a page is text");

@@ -44,12 +44,12 @@ def follow(page: str, old_address: str) -> None:
     os.environ["PATH"] = f"{WORK}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
     with dev_terminal() as session:
         session.addresses[old_address] = f"127.0.0.1:{PORT}"
-        session.follow(REPOSITORY / "docs" / page)
+        session.follow(REPOSITORY / "docs/develop" / page)
 
 
 class Script:
     def __init__(self, name: str, *arguments: str) -> None:
-        self.command = [sys.executable, str(REPOSITORY / "docs/move" / name), *arguments]
+        self.command = [sys.executable, str(REPOSITORY / "docs/develop/move" / name), *arguments]
 
     def says(self, *lines: str, status: int = 0) -> None:
         done = subprocess.run(self.command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)

@@ -1,4 +1,4 @@
-"""Follows docs/from-kafka.md beside a real Apache Kafka: first its commands, then its file for MirrorMaker."""
+"""Follows docs/develop/from-kafka.md beside a real Apache Kafka: first its commands, then its file for MirrorMaker."""
 
 import re
 
@@ -25,7 +25,7 @@ def member(address, group):
 
 
 def write_properties():
-    recipe = re.search(r"```properties\n(.*?)```", (REPOSITORY / "docs/from-kafka.md").read_text(), re.S)[1]
+    recipe = re.search(r"```properties\n(.*?)```", (REPOSITORY / "docs/develop/from-kafka.md").read_text(), re.S)[1]
     # The last value of a key counts. Kafka has one broker here, where the guide assumes three.
     lines = [f"old.bootstrap.servers = {OLD}", f"new.bootstrap.servers = {NEW}"]
     lines += ["offset-syncs.topic.replication.factor = 1"]

@@ -1,4 +1,4 @@
-"""Follows docs/from-nats.md beside a real nats-server, and then copies streams that are harder."""
+"""Follows docs/develop/from-nats.md beside a real nats-server, and then copies streams that are harder."""
 
 import asyncio
 import base64

@@ -1,4 +1,4 @@
-"""Follows docs/from-redis.md beside a real Redis, and then copies streams that are harder."""
+"""Follows docs/develop/from-redis.md beside a real Redis, and then copies streams that are harder."""
 
 import subprocess
 

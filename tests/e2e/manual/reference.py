@@ -16,7 +16,7 @@ from session import REWRITE
 
 # The introduction of a page is written by hand, and what follows this line is generated.
 MARK = "<!-- The rest is written by `REWRITE=1 make test T=the_manual_has`. -->\n"
-# docs/commands.md explains these once.
+# docs/reference/commands.md explains these once.
 COMMON_OPTIONS = re.compile(r"(-\w, )?--(help|version|output|bootstrap|vhost)( |$)|--admin <ADMIN>")
 # `/metrics` lacks a metric with labels until its first event. These are the types and labels of the rare ones.
 RARE_METRICS = {
@@ -137,13 +137,13 @@ def alerts() -> str:
     for rule in (rule for rule in group["rules"] if "alert" in rule):
         summary = re.sub(r"\{\{ if .*?\}\}(.*?)\{\{ else \}\}.*?\{\{ end \}\}", r"\1", rule["annotations"]["summary"])
         summary = re.sub(r"\{\{ \$(?:labels\.)?(\w+) \}\}", lambda name: name[1].upper().replace("VALUE", "N"), summary)
-        link = f"[{rule['alert']}]({rule['annotations']['runbook'].removeprefix('docs/')})"
+        link = f"[{rule['alert']}](../{rule['annotations']['runbook'].removeprefix('docs/')})"
         rows.append((link, rule["labels"]["severity"], rule["for"], summary))
     return table(["Alert", "Severity", "Fires after", "Summary"], rows)
 
 
 def stale(name: str, generated: str) -> Iterator[str]:
-    path = REPOSITORY / "docs" / f"{name}.md"
+    path = REPOSITORY / "docs/reference" / f"{name}.md"
     current = path.read_text().split(MARK)[0] + MARK + "\n" + generated
     if REWRITE:
         path.write_text(current)

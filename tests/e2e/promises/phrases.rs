@@ -39,7 +39,7 @@ const PHRASES: &[Phrase] = &[
         CLI,
     ),
     Phrase::part("node/core", "need cluster.secret", DEV),
-    Phrase::part("node/redis", "flotilla_version:", "docs/move/from_redis.py, to recognize Flotilla"),
+    Phrase::part("node/redis", "flotilla_version:", "docs/develop/move/from_redis.py, to recognize Flotilla"),
     // The output of `flotilla acl mode`.
     Phrase::whole("model", "closed", SCRIPTS),
     Phrase::whole("model", "watch", SCRIPTS),

@@ -136,7 +136,7 @@ fn consumers_with_made_up_names_get_a_reason_and_no_rule() {
 
 #[test]
 fn the_recipe_of_the_manual_keeps_bob_out_of_the_inbox_of_bob_eu() {
-    let manual = std::fs::read_to_string(repository().join("docs/permissions-reference.md")).unwrap();
+    let manual = std::fs::read_to_string(repository().join("docs/reference/permissions.md")).unwrap();
     let recipe = manual.split("```").find_map(|block| block.strip_prefix("sh").filter(|it| it.contains("_INBOX")));
     let users = ["bob", "bob.eu", "bob.x7GkP2mQvR9sLw4ZbN1cYd"];
     let site = with_users(&users);

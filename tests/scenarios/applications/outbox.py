@@ -1,4 +1,5 @@
-"""Runs the code and the configuration of docs/outbox.md: PostgreSQL, Debezium in Kafka Connect, and a Celery worker.
+"""Runs the code and the configuration of docs/develop/outbox.md: PostgreSQL, Debezium in Kafka Connect, and a
+Celery worker.
 
 Connect and the worker are killed once, and then run through the faults of the cluster. Each committed order must be in
 the queue exactly once and get an invoice. An order that was rolled back must get neither.
@@ -21,7 +22,7 @@ import psycopg
 from scenario import APPLICATION_PORTS, WORK, Cluster, Load, Process, assert_each_once, java, report, started, until
 from topics import CommittedReader
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/outbox.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs/develop/outbox.md"
 POSTGRES_PORT, CONNECT_PORT = APPLICATION_PORTS
 DATABASE = f"postgresql://postgres@127.0.0.1:{POSTGRES_PORT}/postgres"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))

@@ -12,7 +12,7 @@ PARTITIONS = 3
 
 
 def client_config(cluster: Cluster) -> dict[str, object]:
-    # docs/operations.md#client-failover-during-a-restart explains the recovery strategy.
+    # docs/operate/operations.md#client-failover-during-a-restart explains the recovery strategy.
     return {"bootstrap.servers": cluster.bootstrap, "metadata.recovery.strategy": "none", "log_level": 0}
 
 

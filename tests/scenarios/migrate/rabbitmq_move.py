@@ -1,6 +1,6 @@
 """Assesses a real RabbitMQ, and moves applications to Flotilla and back by running the printed script.
 
-Both sides require TLS and a login. The scenarios also pin what docs/from-rabbitmq.md says about the shovel.
+Both sides require TLS and a login. The scenarios also pin what docs/develop/from-rabbitmq.md says about the shovel.
 """
 
 import base64

@@ -100,7 +100,7 @@ async fn a_disk_quota_makes_a_queue_full_until_it_is_removed() {
     embedded.close().await.unwrap();
 }
 
-/// Follows docs/embedded.md#move-to-a-cluster.
+/// Follows docs/develop/embedded.md#move-to-a-cluster.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "test-long: slow"]
 async fn a_folder_grows_into_three_nodes() {

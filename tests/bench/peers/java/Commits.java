@@ -83,7 +83,8 @@ final class Commits {
       for (int partition = 0; partition < partitions; partition++) {
         producer.send(new ProducerRecord<>(topic, partition, null, value));
       }
-      // Without this, the client's EndTxn can overtake its first batch (docs/transactions.md#known-client-bugs).
+      // Without this, the client's EndTxn can overtake its first batch
+      // (docs/develop/transactions.md#known-client-bugs).
       producer.flush();
       producer.commitTransaction();
 

@@ -53,7 +53,7 @@ fn a_conflict_requires_a_choice_until_the_points_of_the_copy_are_removed() {
     refused(&production, &format!("archive fetch {place} chosen"), &["--history", id]);
     ok(&production, &format!("archive fetch {place} chosen --history {id}"), "");
 
-    // These are the steps of docs/restore.md.
+    // These are the steps of docs/operate/restore.md.
     for name in histories.iter().filter(|history| history["id"] != id).flat_map(own_points) {
         fs::remove_file(store.path().join(name.as_str().unwrap())).unwrap();
     }

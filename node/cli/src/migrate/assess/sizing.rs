@@ -1,5 +1,5 @@
-//! Estimates disk, memory and copying time by the rules of `docs/sizing.md`. The estimate is for three nodes, each of
-//! which stores all data. Invariant: a figure that depends on an unknown figure is unknown.
+//! Estimates disk, memory and copying time by the rules of `docs/operate/sizing.md`. The estimate is for three nodes,
+//! each of which stores all data. Invariant: a figure that depends on an unknown figure is unknown.
 
 use serde::Serialize;
 

@@ -190,7 +190,7 @@ mod tests {
         }
     }
 
-    /// The rows are those of the table in docs/sizing.md.
+    /// The rows are those of the table in docs/operate/sizing.md.
     #[test]
     fn the_buffers_leave_an_eighth_of_the_memory_to_the_process() {
         for mib in (512..=4_096).step_by(32) {
