@@ -110,7 +110,7 @@ async fn finish_maintenance(world: &SharedWorld, health: &Health, operations: &[
     }
 }
 
-/// docs/operate/older-clusters.md asks for this step after a cluster below storage level 4 has lost initial nodes.
+/// docs/operate/upgrades.md asks for this step after a cluster below storage level 4 has lost initial nodes.
 async fn lower_default_replication(world: &SharedWorld) {
     let image = world.with(|world| world.image.clone());
     let nodes = image.nodes.len();
