@@ -26,16 +26,15 @@ SHRINK_TIMEOUT = 120
 # The run ends once it has shown this many kinds of difference.
 KINDS_MAX = 10
 
-# A row of the manual's differences: its page, and its first cell.
-Allowed = namedtuple("Allowed", "page row")
+# The first cell of the row in docs/reference/redis.md that documents each difference.
 ALLOWED = {
-    "set_on_stream": Allowed("redis-keys.md", "`SET` on a stream, a queue or a topic"),
-    "claim_ties": Allowed("redis.md", "Order of entries with `CLAIM`"),
-    "mistakes": Allowed("redis.md", "Invalid commands"),
-    "no_key_text": Allowed("redis.md", "`XGROUP` on a missing key"),
-    "noack_settles": Allowed("redis.md", "`NOACK`"),
-    "subscribed_exec": Allowed("redis-channels.md", "`EXEC` by a subscriber in RESP2"),
-    "empty_channel": Allowed("redis-channels.md", "The pattern `*`"),
+    "set_on_stream": "`SET` on a stream, a queue or a topic",
+    "claim_ties": "Order of entries with `CLAIM`",
+    "mistakes": "Invalid commands",
+    "no_key_text": "`XGROUP` on a missing key",
+    "noack_settles": "`NOACK`",
+    "subscribed_exec": "`EXEC` by a subscriber in RESP2",
+    "empty_channel": "The pattern `*`",
 }
 
 Error = namedtuple("Error", "error")
@@ -341,9 +340,8 @@ def redis_server(program):
 
 
 def undocumented():
-    docs = Path(__file__).parents[3] / "docs/reference"
-    is_there = lambda page, row: (docs / page).exists() and f"\n| {row} |" in (docs / page).read_text()
-    return [f"docs/reference/{page} has no row {row!r}" for page, row in ALLOWED.values() if not is_there(page, row)]
+    manual = (Path(__file__).parents[3] / "docs/reference/redis.md").read_text()
+    return [f"docs/reference/redis.md has no row {row!r}" for row in ALLOWED.values() if f"\n| {row} |" not in manual]
 
 
 def main():
