@@ -24,7 +24,7 @@ pub enum Assignor {
     /// A contiguous range of each topic; topics with equal partition counts and subscribers get the same ranges.
     Range,
     /// Of share groups, and of no other: like `Uniform`, and a member that is left without a partition shares one.
-    /// Apply stores this result for coordinators of release 0.3, which send it to the members (ADR 049).
+    /// Apply stores this result for coordinators of release 0.3, which send it to the members (ADR 033).
     Simple,
 }
 

@@ -14,7 +14,7 @@
 //! redelivery (`leases`). Pausing such a cursor stores a time before which the leader delivers nothing.
 //!
 //! When a deletion must spare unacknowledged records, the state machine decides whether a cursor still needs each
-//! record, by the same rule as JetStream's interest retention (`deletion`, ADR 031). Such a trim proceeds in steps,
+//! record, by the same rule as JetStream's interest retention (`deletion`, ADR 074). Such a trim proceeds in steps,
 //! each of which lists its records.
 //!
 //! # Deadlines

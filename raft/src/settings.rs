@@ -75,7 +75,7 @@ pub(crate) fn config(kind: Kind, campaigns_at_start: bool) -> Result<Arc<Config>
         snapshot_policy,
         max_in_snapshot_log_to_keep,
         enable_pre_vote: Some(true),
-        // A follower that lost entries votes all the same, so the leader sends them again, with a warning (ADR 005).
+        // A follower that lost entries votes all the same, so the leader sends them again, with a warning (ADR 065).
         allow_log_reversion: Some(true),
         enable_leader_restore: Some(campaigns_at_start),
         backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),

@@ -1,5 +1,5 @@
 //! Stores the synced sequence numbers that the other nodes reported, so that an old copy of a data folder is detected
-//! even after all nodes have stopped (docs/adr/005). One row, which older builds ignore.
+//! even after all nodes have stopped (ADR 065). One row, which older builds ignore.
 //! Invariant: a stored number never exceeds what that disk has synced. It may lag, so the row needs no sync of its own.
 
 use std::collections::BTreeMap;

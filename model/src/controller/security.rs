@@ -64,7 +64,7 @@ pub struct Switches {
     pub login_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub authorization: Authorization,
-    /// A closed cluster also refuses what lacks only a strict right (ADR 028). Storage level 5.
+    /// A closed cluster also refuses what lacks only a strict right (ADR 021). Storage level 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_strict: bool,
 }

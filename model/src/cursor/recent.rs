@@ -4,7 +4,7 @@
 //!
 //! A *resend key* is a random key for a message without an id, by which Flotilla recognizes its own resend. Resend keys
 //! do not count toward that limit and never evict a publisher's key. They use the slots that publishers' keys leave
-//! free, and [`limits::RESEND_KEYS_RESERVED`] more (ADR 051).
+//! free, and [`limits::RESEND_KEYS_RESERVED`] more (ADR 068).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -18,7 +18,7 @@
 //!
 //! A log needs the same ACL through every protocol (`logs`). A cluster that enabled authorization at storage level 4
 //! still serves a client that lacks this ACL, and only lists the missing right, until the operator makes the cluster
-//! *strict* (ADR 028).
+//! *strict* (ADR 021).
 //!
 //! # Quotas
 //! Quotas are one table in the image (`model::controller::quotas`, ADR 035). Each node has a *meter* for each rate in

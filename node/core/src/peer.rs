@@ -9,7 +9,7 @@
 //! # Handshake
 //! Two nodes negotiate a *peer format*, the version of their protocol (ADR 016). They encrypt the connection without
 //! certificates, and bind the encryption to the cluster's secret (`hello`, ADR 020). A node rejects a peer whose data
-//! directory is an old copy, however much that copy has written since (`identity`, ADR 005). A majority that was
+//! directory is an old copy, however much that copy has written since (`identity`, ADR 065). A majority that was
 //! started from old copies therefore cannot overwrite this node's data.
 //!
 //! # Heartbeats

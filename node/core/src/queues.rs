@@ -6,7 +6,7 @@
 //! messages locally (`publication`). Because its image may be stale, a node checks with the controller before it
 //! reports a message as unroutable. One controller command creates both a queue and its topic.
 //!
-//! Declaring an existing queue can race with the deletion of that queue as unused (ADR 037). Either the queue's leader
+//! Declaring an existing queue can race with the deletion of that queue as unused (ADR 046). Either the queue's leader
 //! renews the queue, or the declaration waits for the deletion and creates a new queue (`topology`).
 //!
 //! # Disk space

@@ -1,4 +1,4 @@
-//! Publish and subscribe across nodes for NATS subjects and Redis channels, and JetStream streams (ADR 024).
+//! Publish and subscribe across nodes for NATS subjects and Redis channels, and JetStream streams (ADRs 024 and 031).
 //!
 //! # Subscriptions
 //! An *interest* says that a node has subscribers for a subject. Each node keeps the interests of all nodes (`table`),

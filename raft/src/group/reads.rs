@@ -1,4 +1,4 @@
-//! Confirms a leader's reads with the stored term of one follower, instead of a round of heartbeats (ADR 029).
+//! Confirms a leader's reads with the stored term of one follower, instead of a round of heartbeats (ADR 073).
 //!
 //! A replica stores a term before it votes in that term. If a majority still has the leader's term after a read has
 //! begun, no successor was elected before the read. With three voters, the leader and one follower are a majority. A

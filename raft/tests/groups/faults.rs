@@ -169,7 +169,7 @@ async fn a_replica_with_other_bytes_stops_for_good_instead_of_serving_them() {
     cluster.nodes[&3].open(GROUP, Kind::Partition, replica(3), None).await.expect("nothing is left of it");
 }
 
-/// A disk that lies about its syncs, or a copy too young to be told from a restart (ADR 005).
+/// A disk that lies about its syncs, or a copy too young to be told from a restart (ADR 065).
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
     let mut cluster = Cluster::new(3, 3, Kind::Partition).await;

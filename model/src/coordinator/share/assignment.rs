@@ -1,5 +1,5 @@
 //! The partitions that the members of a share group read. No member owns a partition, so the coordinator derives the
-//! assignment from the subscriptions, and apply never uses it (ADR 049).
+//! assignment from the subscriptions, and apply never uses it (ADR 033).
 //!
 //! Members with the same subscription form a ring. Their partitions are spaced evenly around the ring, and each is read
 //! by the members that follow its position. Neighboring partitions overlap, so a member whose partition is empty

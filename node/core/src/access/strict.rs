@@ -1,4 +1,4 @@
-//! The strict rights of a change of topology (ADR 028).
+//! The strict rights of a change of topology (ADR 021).
 //! Invariant: dead letters have no user to judge, so whoever opens a route for them needs the rights of a publish to
 //! every log that the route leads to.
 use model::controller::security::Operation::*;

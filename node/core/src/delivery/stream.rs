@@ -16,7 +16,7 @@
 //! ids, chosen by a writer or caused by a clock that goes back, are stored as runs. Removed records are a set of
 //! offsets. The log start advances over a removed prefix, and compaction frees the other removed records once that
 //! halves the log. When a deletion depends on acknowledgements, the state machine decides whether a cursor still needs
-//! each record, by the rule of JetStream's interest retention (ADR 031). Such a trim proceeds in steps, each of which
+//! each record, by the rule of JetStream's interest retention (ADR 074). Such a trim proceeds in steps, each of which
 //! names its records.
 //!
 //! # Deadlines

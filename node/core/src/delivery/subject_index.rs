@@ -1,4 +1,4 @@
-//! Finds the records of a log by NATS subject (ADR 029).
+//! Finds the records of a log by NATS subject (ADR 072).
 //!
 //! Searches, consumer filters and subject counts would otherwise scan the whole log. Each replica of a JetStream stream
 //! or bucket therefore derives an index from its log, in rows on its own disk that the state machine never reads

@@ -1,5 +1,5 @@
 //! Decides which process may act as a node. This is a pure state machine: [`super::directory`] feeds it with metadata,
-//! hellos and heartbeats, which may arrive in any order (ADRs 005 and 065).
+//! hellos and heartbeats, which may arrive in any order (ADR 065).
 //!
 //! A process is identified by its node id, the store id of its data directory, and a boot id that changes with every
 //! start. The metadata registers one store for each node. A copy of a directory has the same store id, so each node

@@ -1,4 +1,4 @@
-//! Chooses the one subscription that takes the messages of a push consumer without a deliver group (ADR 051). Every
+//! Chooses the one subscription that takes the messages of a push consumer without a deliver group (ADR 024). Every
 //! subscriber receives what that subscription takes, so a second taker would interleave two sequences of messages.
 //!
 //! A *claim* is an interest, so it reaches the other nodes and ends with its node. If two nodes claim at once, the node

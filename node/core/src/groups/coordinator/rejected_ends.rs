@@ -1,5 +1,5 @@
 //! Chooses the response to an EndTxn of the older protocol that apply has rejected, although a correct client may send
-//! that request (ADR 047). Only the response changes, so the request cannot end any transaction.
+//! that request (ADR 032). Only the response changes, so the request cannot end any transaction.
 //! Invariant: a request succeeds only if the client's transaction has the requested outcome.
 use model::coordinator::transaction::{Changed, EndTransaction, Transaction, TransactionCode, TransactionState};
 use model::transaction::{Outcome, ProducerEpoch};

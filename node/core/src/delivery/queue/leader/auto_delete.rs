@@ -4,7 +4,7 @@
 //! delete the queue. A later leader finds the mark, keeps the queue closed and repeats the request. A declaration is
 //! either *renewed* by the leader of an open queue, which postpones the deletion, or is retried until the queue has
 //! left the metadata image and then creates a new queue. A late deletion therefore never hits a renewed queue (ADR
-//! 037).
+//! 046).
 //!
 //! Invariants: a consumer of an auto-delete queue gets `basic.consume-ok` only after the next leader could tell that
 //! the queue had a consumer (`cursor_config.rs`). A queue is not deleted before its dead letters have been sent.

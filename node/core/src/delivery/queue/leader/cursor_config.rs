@@ -3,7 +3,7 @@
 //! The stored format cannot change, so two more facts are encoded in its backoff field. A backoff of zero, which
 //! behaves like no backoff, means that the queue has had consumers. A queue with delayed retry needs the field for its
 //! real backoff and cannot store this fact. A negative backoff, which no argument or policy can set, marks the queue
-//! for deletion (ADR 037).
+//! for deletion (ADR 046).
 use model::controller::topology::Arguments;
 use model::cursor::ackset::{Backoff, Config};
 

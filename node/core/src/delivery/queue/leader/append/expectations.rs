@@ -1,4 +1,4 @@
-//! Appends JetStream publishes that expect the last sequence of a subject pattern, such as `orders.7.*` (ADR 051).
+//! Appends JetStream publishes that expect the last sequence of a subject pattern, such as `orders.7.*` (ADR 024).
 //!
 //! The state machine cannot match patterns against earlier records. The gateway therefore checks the log up to some
 //! offset, and requires that the record gets exactly that offset. Any other write would fail this condition, so the
