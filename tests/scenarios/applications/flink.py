@@ -5,7 +5,8 @@ The restored job commits the transaction of the dead process, and then runs thro
 
 from pathlib import Path
 
-from scenario import WORK, Process, java, started, until
+from scenario import java, started
+from testbed import WORK, Process, until
 from topics import Orders
 
 STALLED = r"stalled before the commit of (chk-\d+)\n"

@@ -13,27 +13,27 @@ import shutil
 import signal
 import subprocess
 import sys
-import urllib.request
 from pathlib import Path
 from typing import Any
 
 import psycopg
 
-from scenario import APPLICATION_PORTS, WORK, Cluster, Load, Process, assert_each_once, java, report, started, until
+from scenario import APPLICATION_PORTS, Cluster, Load, assert_each_once, java, started
+from testbed import REPOSITORY, WORK, Process, get, report, request, until
 from topics import CommittedReader
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/develop/outbox.md"
+GUIDE = REPOSITORY / "docs/develop/outbox.md"
 POSTGRES_PORT, CONNECT_PORT = APPLICATION_PORTS
+CONNECT = f"http://127.0.0.1:{CONNECT_PORT}"
 DATABASE = f"postgresql://postgres@127.0.0.1:{POSTGRES_PORT}/postgres"
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def write_files_of_guide(cluster: Cluster) -> None:
     """Saves each code block that follows a file name, with this run's ports in place of the default ports."""
     ports = {"5432": POSTGRES_PORT, "8083": CONNECT_PORT}
     for index, node in enumerate(cluster.nodes):
-        ports[str(9092 + index)] = int(node["kafka"].rpartition(":")[2])
-        ports[str(5672 + index)] = int(node["amqp"].rpartition(":")[2])
+        ports[str(9092 + index)] = cluster.address("kafka", node["id"])[1]
+        ports[str(5672 + index)] = cluster.address("amqp", node["id"])[1]
     for name, text in re.findall(r"`(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE.read_text(), re.S):
         (WORK / name).write_text(re.sub(r"\d+", lambda number: str(ports.get(number[0], number[0])), text))
 
@@ -56,19 +56,14 @@ def start_postgres() -> None:
 
     settings = [f"--port={POSTGRES_PORT}", "--listen_addresses=127.0.0.1", "--unix_socket_directories="]
     settings += ["--wal_level=logical", "--fsync=off"]
-    server = Process("postgres", [*as_user, programs / "postgres", *data, *settings], signal.SIGQUIT)
-    until("PostgreSQL is ready", lambda: server.find("ready to accept connections"))
+    server = Process("postgres", [*as_user, programs / "postgres", *data, *settings])
+    server.close_signal = signal.SIGQUIT
+    server.await_output("ready to accept connections")
 
 
-def connect_api(path: str, body: bytes | None = None) -> Any:
-    """Returns None if the Connect worker cannot answer a GET yet."""
-    url = f"http://127.0.0.1:{CONNECT_PORT}/{path}"
-    try:
-        return json.load(HTTP.open(urllib.request.Request(url, body, {"Content-Type": "application/json"}), timeout=120))
-    except OSError:
-        if body:
-            raise
-        return None
+def connect_api(path: str) -> Any:
+    """Returns None if the Connect worker cannot answer yet."""
+    return json.loads(get(f"{CONNECT}/{path}", timeout_s=120) or "null")
 
 
 def start_connect(name: str) -> Process:
@@ -106,7 +101,7 @@ class Shop:
 
 
 def is_queue_empty(cluster: Cluster) -> bool:
-    stats = json.loads(cluster.cli("queue", "describe", "invoices", "-o", "json"))["queue"].get("standing")
+    stats = cluster.json("queue", "describe", "invoices")["queue"].get("standing")
     return bool(stats) and not any(stats["counts"][state] for state in ("ready", "unacked", "delayed"))
 
 
@@ -117,7 +112,7 @@ with started() as cluster:
     cluster.cli("queue", "declare", "invoices")
     worker = start_worker("celery")
     connect = start_connect("connect")
-    connect_api("connectors", (WORK / "connector.json").read_bytes())
+    request(f"{CONNECT}/connectors", json.loads((WORK / "connector.json").read_text()), timeout_s=120)
 
     with Load(shop.write, lambda: max(shop.invoices(), default=-1), interval_s=0.1) as load:
         # The first orders come from Debezium's snapshot of the table, and later ones from the write-ahead log.

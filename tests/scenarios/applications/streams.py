@@ -3,7 +3,8 @@
 Then one instance is killed, and the other continues from its standby replicas.
 """
 
-from scenario import WORK, Process, java, started, until
+from scenario import java, started
+from testbed import WORK, Process, until
 from topics import Orders
 
 with started() as cluster:

@@ -4,8 +4,8 @@ from collections import defaultdict
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
-
-from scenario import TIMEOUT_S, Cluster, Load, assert_each_once, report, until
+from scenario import TIMEOUT_S, Cluster, Load, assert_each_once
+from testbed import report, until
 
 CUSTOMERS = 17
 PARTITIONS = 3

@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from pathlib import Path
 
-from brokers import Rabbit
 from client import Client, Step, scripts
-from harness import REPOSITORY, Flotilla, new_file, report, session
+from testbed import REPOSITORY, Flotilla, new_file, report, session
+from testbed.brokers import Rabbit
 
 TOPICS = ["connections", "topology", "messages", "dead_letters"]
 

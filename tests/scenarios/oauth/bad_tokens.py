@@ -6,11 +6,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle, product
 from typing import NamedTuple
-from urllib.request import ProxyHandler, build_opener
 
-from harness import Flotilla, report, session, until
 from issuers import AUDIENCE, Key, MockIssuer, encode
 from logins import ACCEPTED, LOGINS, REFUSED, Login, admin_bearer, audited_refusals, bind, expect, log_in, port_of
+from testbed import Flotilla, report, request, session, until
 
 TOKEN_BYTES_MAX = 16 * 1024
 EMAIL = "ann@example.com"
@@ -106,8 +105,8 @@ def check_reasons(flotilla: Flotilla, cases: list[Case]) -> None:
 
 
 def count_refusals(flotilla: Flotilla) -> int:
-    with build_opener(ProxyHandler({})).open(f"{flotilla.nodes[0]['admin'].replace('https', 'http')}/metrics") as page:
-        return sum(map(int, re.findall(r"^flotilla_access_refused_total\S* (\d+)", page.read().decode(), re.M)))
+    metrics = request(f"{flotilla.nodes[0]['admin'].replace('https', 'http')}/metrics")
+    return sum(map(int, re.findall(r"^flotilla_access_refused_total\S* (\d+)", metrics, re.M)))
 
 
 with session():

@@ -4,8 +4,8 @@ import argparse
 import json
 from statistics import median
 
-from harness import Flotilla, attempt, new_file, session
 from issuers import Key, MockIssuer
+from testbed import Flotilla, attempt, new_file, session
 
 WORKLOADS = {"16 KiB batches": ["--batch=16KiB"], "One record of 100 B": ["--batch=100B", "--record-size=100B"]}
 

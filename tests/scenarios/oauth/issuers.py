@@ -16,7 +16,7 @@ from threading import Event, Thread
 from typing import Any
 from urllib.request import ProxyHandler, Request, build_opener
 
-from harness import Process, free_ports, new_file, new_path
+from testbed import Process, free_ports, new_file, new_path, run
 
 HERE = Path(__file__).resolve().parent
 AUDIENCE = "flotilla"
@@ -138,7 +138,7 @@ class Provider(Process):
         self.options = {"url": self.url, "audience": AUDIENCE, "lifetime": lifetime_s, "clients": clients,
                         "accounts": accounts or {}}
         self.options_file = new_path("provider.json")
-        packages = subprocess.check_output([HERE / "run", "--prepare"], text=True).strip()
+        packages = run(HERE / "run", "--prepare")
         super().__init__("provider", ["node", HERE / "provider.js", self.options_file], {"NODE_PATH": packages})
 
     def start(self) -> None:

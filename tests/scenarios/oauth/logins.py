@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from http.client import HTTPResponse
 
-from harness import TIMEOUT_S, Flotilla
+from testbed import TIMEOUT_S, Flotilla
 
 ACCEPTED = "accepted"
 REFUSED = "refused"
@@ -38,8 +38,7 @@ class Connection:
     """A TLS connection to a port of the first node."""
 
     def __init__(self, flotilla: Flotilla, port: str) -> None:
-        number = int(flotilla.nodes[0][port].rpartition(":")[2])
-        plain = socket.create_connection(("127.0.0.1", number), TIMEOUT_S)
+        plain = socket.create_connection(flotilla.address(port), TIMEOUT_S)
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if port == "nats":
             plain.makefile("rb").readline()

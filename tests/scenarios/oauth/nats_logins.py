@@ -8,9 +8,9 @@ import subprocess
 from base64 import b64encode, urlsafe_b64encode
 
 import nkeys
-from harness import (ENVIRONMENT, REPOSITORY, TIMEOUT_S, Flotilla, new_file, run_scenarios, scenario, serial_numbers,
-                     session)
 from issuers import MockIssuer
+from testbed import (ENVIRONMENT, REPOSITORY, TIMEOUT_S, Flotilla, new_file, run_scenarios, scenario, serial_numbers,
+                     session)
 
 CLIENTS = ("nats-py", "nats-js", "nats-go")
 VIOLATION = "-ERR 'Authorization Violation'"

@@ -3,9 +3,9 @@
 import json
 import time
 
-from harness import Flotilla, run_scenarios, scenario, session, until
 from issuers import Key, MockIssuer
 from logins import ACCEPTED, PASSWORD_LOGINS, REFUSED, admin_bearer, bind, expect, log_in, outcomes
+from testbed import Flotilla, run_scenarios, scenario, session, until
 
 FETCH_INTERVAL_S = 10
 

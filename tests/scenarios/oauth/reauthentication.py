@@ -7,10 +7,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import pika
-from harness import TIMEOUT_S, Flotilla, cli, new_file, run_scenarios, scenario, session
 from issuers import MockIssuer
 from logins import (ACCEPTED, REFUSED, SASL_AUTHENTICATE, SASL_HANDSHAKE, Connection, bind, expect, kafka_oauthbearer,
                     redis_auth, sized)
+from testbed import TIMEOUT_S, Flotilla, cli, new_file, run_scenarios, scenario, session
 
 LEEWAY_S = 30
 REMAINING_S = 8

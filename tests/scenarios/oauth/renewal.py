@@ -2,7 +2,6 @@
 
 import asyncio
 import ssl
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,10 +14,10 @@ import nats
 import pika
 import redis
 from confluent_kafka import Consumer, Producer
-from harness import (REPOSITORY, TIMEOUT_S, Flotilla, Process, cli, new_file, report, run_scenarios, scenario, session,
-                     until)
 from issuers import CLIENT_SECRET, HERE, Provider, claims_of
 from logins import ACCEPTED, REFUSED, Connection, audited_refusals, bind, expect, kafka_oauthbearer, nats_token
+from testbed import (REPOSITORY, TIMEOUT_S, Flotilla, Process, cli, kafka_program, new_file, report, run_scenarios,
+                     scenario, session, until)
 
 LIFETIME_S = 20
 LEEWAY_S = 30
@@ -43,8 +42,7 @@ class Site:
         return self.latest_token
 
     def address(self, port: str) -> tuple[str, int]:
-        host, number = self.flotilla.nodes[-1][port].split(":")
-        return host, int(number)
+        return self.flotilla.address(port, len(self.flotilla.nodes))
 
     def amqp(self, token: str) -> pika.BlockingConnection:
         return pika.BlockingConnection(pika.ConnectionParameters(
@@ -154,10 +152,9 @@ async def ignore(_error: Exception) -> None:
 
 
 def start_java(site: Site) -> Process:
-    jars = subprocess.check_output([REPOSITORY / "tests/clients/peer/lib"], text=True).strip()
-    return Process("java", ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", f"{jars}/*",
-                            f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={site.issuer.token_url}",
-                            HERE / "Renewing.java", new_file("client.properties", site.kafka_properties("Java"))])
+    allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={site.issuer.token_url}"
+    java = kafka_program(HERE / "Renewing.java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m", allowed)
+    return Process("java", [*java, new_file("client.properties", site.kafka_properties("Java"))])
 
 
 @contextmanager

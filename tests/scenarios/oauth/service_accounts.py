@@ -4,17 +4,15 @@ No kubelet runs, so this script requests the tokens and fills the projected volu
 """
 
 import json
-import ssl
 import subprocess
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
-from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import yaml
-from harness import REPOSITORY, Flotilla, Process, free_ports, new_file, new_path, report, session, until
 from issuers import Key
 from logins import ACCEPTED, REFUSED, audited_refusals, bind, expect
+from testbed import REPOSITORY, Flotilla, Process, free_ports, new_file, new_path, report, request, session, until
 
 NAMESPACE = "/api/v1/namespaces/default"
 
@@ -38,11 +36,8 @@ class Kubernetes:
             f"--service-account-signing-key-file={key}"])
         until("the API server is ready", self.is_ready)
 
-    def request(self, path: str, body: bytes | None = None) -> bytes:
-        opener = build_opener(ProxyHandler({}), HTTPSHandler(context=ssl.create_default_context(cafile=self.ca)))
-        headers = {"Authorization": "Bearer trial", "Content-Type": "application/json"}
-        with opener.open(Request(self.url + path, body, headers), timeout=30) as response:
-            return response.read()
+    def request(self, path: str, body: object = None) -> str:
+        return request(self.url + path, body, token="trial", ca=self.ca, timeout_s=30)
 
     def is_ready(self) -> bool:
         with suppress(OSError):
@@ -50,7 +45,7 @@ class Kubernetes:
         return False
 
     def create(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
-        return json.loads(self.request(f"{path}?fieldValidation=Strict", json.dumps(body).encode()))
+        return json.loads(self.request(f"{path}?fieldValidation=Strict", body))
 
     def project(self, pod: dict[str, Any], prefix: str) -> Path:
         """A directory with the token and the CA of the pod's volume whose name starts with `prefix`."""

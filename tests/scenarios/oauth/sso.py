@@ -6,9 +6,9 @@ import subprocess
 import textwrap
 import tomllib
 
-from harness import (BINARY, ENVIRONMENT, REPOSITORY, Flotilla, Process, free_ports, is_free, new_file, new_path,
-                     run_scenarios, scenario, session, until)
 from issuers import CLIENT_SECRET, HERE, Provider, issuer_settings, openssl
+from testbed import (BINARY, ENVIRONMENT, REPOSITORY, Flotilla, Process, free_ports, is_free, new_file, new_path,
+                     run_scenarios, scenario, session, until)
 
 # The browser maps this name to 127.0.0.1.
 HOST = "flotilla.test"
@@ -52,7 +52,7 @@ def a_browser_signs_in_through_the_proxy() -> None:
     start_proxy(port, provider, flotilla)
 
     subprocess.run([REPOSITORY / "tests/e2e/console/run", HERE / "sso.js", url], check=True,
-                   env=ENVIRONMENT | flotilla.client_env | {"FLOTILLA_BIN": BINARY})
+                   env=ENVIRONMENT | flotilla.client_env | {"FLOTILLA_BIN": str(BINARY)})
 
     log = "".join(path.read_text() for path in flotilla.data.glob("*.log"))
     assert re.search(r"change.*User:ann.*orders", log), "the audit log names the person"

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka.admin import AdminClient, ScramMechanism, UserScramCredentialDeletion
-from harness import BINARY, ENVIRONMENT, Flotilla, new_file, new_path, run_scenarios, scenario, session
 from issuers import Key, MockIssuer, encode, openssl
+from testbed import BINARY, ENVIRONMENT, Flotilla, new_file, new_path, run_scenarios, scenario, session
 
 ADMIN_TOKEN = "the-token-of-the-tests"
 SEED = "SU" + "A" * 56
@@ -51,8 +51,7 @@ class Cluster(Flotilla):
 
     def accepts(self, identity: str | Nkey) -> bool:
         """Whether the NATS port accepts an nkey, or a token for a subject."""
-        port = int(self.nodes[0]["nats"].rpartition(":")[2])
-        with socket.create_connection(("127.0.0.1", port), 30) as connection, connection.makefile() as lines:
+        with socket.create_connection(self.address("nats"), 30) as connection, connection.makefile() as lines:
             nonce = new_file("nonce", json.loads(lines.readline().removeprefix("INFO"))["nonce"])
             if isinstance(identity, Nkey):
                 signature = openssl("pkeyutl", "-sign", "-rawin", "-inkey", identity.path, "-in", nonce)

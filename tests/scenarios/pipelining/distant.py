@@ -1,15 +1,11 @@
 """Three nodes on loopback that reach each other through a proxy, which delays, drops or resets their traffic."""
 
 import asyncio
-import json
 import threading
 from contextlib import suppress
 from functools import partial
-from typing import Any
 
-from harness import BINARY, Flotilla, Process, attempt, free_ports, new_path, until
-
-NODES = (1, 2, 3)
+from testbed import Hosts, Servers, free_ports, new_path, until
 
 
 class Proxy:
@@ -47,28 +43,19 @@ class Proxy:
             self.loop.call_soon_threadsafe(writer.transport.abort)
 
 
-class DistantCluster:
-    def __init__(self, round_trip_s: float, settings: tuple[str, ...] = ()) -> None:
-        self.first_ports = {name: free_ports(len(NODES)) for name in (*Flotilla.LISTENERS, "proxy")}
-        self.proxy = Proxy({self.port("proxy", node): self.port("peer", node) for node in NODES}, round_trip_s)
-        advertised = "proxy" if round_trip_s else "peer"
-        self.nodes = {node: Process(f"node{node}", [
-            BINARY, "server", "--node-id", node, "--data", new_path("data"), "--bootstrap-expect=3",
-            "--seeds", self.addresses(advertised), f"--set=advertise.peer={self.addresses(advertised, node)}",
-            *(f"--{name}={self.addresses(name, node)}" for name in Flotilla.LISTENERS),
-            *(f"--set={setting}" for setting in settings),
-        ]) for node in NODES}
+class DistantCluster(Servers):
+    def __init__(self, round_trip_s: float, *options: str) -> None:
+        super().__init__(Hosts(new_path("cluster")), *options)
+        first_port = free_ports(len(self.hosts.nodes))
+        targets = {self.hosts.port(node, first_port): self.port("peer", node) for node in self.hosts.nodes}
+        self.proxy = Proxy(targets, round_trip_s)
+        self.seeds = self.hosts.addresses(first_port)
+        for node, address in enumerate(self.seeds, 1):
+            self.add(node, f"--set=advertise.peer={address}")
         self.await_health()
 
     def port(self, listener: str, node: int) -> int:
-        return self.first_ports[listener] + node - 1
-
-    def addresses(self, listener: str, *nodes: int) -> str:
-        return ",".join(f"127.0.0.1:{self.port(listener, node)}" for node in nodes or NODES)
-
-    def attempt(self, *words: Any) -> Any:
-        addresses = {"FLOTILLA_ADMIN": self.addresses("admin"), "FLOTILLA_BOOTSTRAP": self.addresses("kafka")}
-        return attempt(*words, env=addresses)
+        return self.hosts.port(node, self.ports[listener])
 
     def await_health(self) -> None:
         until("the cluster is healthy", lambda: self.attempt("cluster", "health").returncode == 0)
@@ -76,7 +63,6 @@ class DistantCluster:
     def lead(self, topic: str, node: int) -> None:
         def leads() -> bool:
             self.attempt("leader", "transfer", topic, 0, "--to", node)
-            described = json.loads(self.attempt("topic", "describe", topic, "-o", "json").stdout or "null")
-            return bool(described) and described["partitions"][0]["leader"] == node
+            return self.leader(topic) == node
 
         until(f"node {node} leads {topic}", leads)

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from distant import DistantCluster
-from harness import TIMEOUT_S, report, run_scenarios, scenario, session, until
 from publishers import Amqp, JetStream, Publisher, Redis
+from testbed import TIMEOUT_S, report, run_scenarios, scenario, session, until
 
 ROUND_TRIP_S = 0.03
 GATEWAY = 1
@@ -16,7 +16,7 @@ LEADER = 2
 
 
 def stored(cluster: DistantCluster, log: str) -> Iterator[bytes]:
-    consumer = Consumer({"bootstrap.servers": cluster.addresses("kafka"), "group.id": "reader", "log_level": 0,
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "reader", "log_level": 0,
                          "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10})
     consumer.assign([TopicPartition(log, 0, 0)])
     while not (record := consumer.poll(TIMEOUT_S)).error():
@@ -48,7 +48,7 @@ def load(cluster: DistantCluster, name: str, may_fail: bool = False) -> Iterator
     # The leader of this queue appends in rounds, and therefore refuses pipelined requests.
     publishers.append(Amqp(cluster, GATEWAY, f"{name}Bounded"))
     policy = ("max-length=1000000", "overflow=reject-publish")
-    cluster.attempt("policy", "set", "bounded", "Bounded", *policy).check_returncode()
+    cluster.cli("policy", "set", "bounded", "Bounded", *policy)
     for publisher in publishers:
         cluster.lead(publisher.log, LEADER)
 
@@ -86,8 +86,8 @@ def connections_are_reset(cluster: DistantCluster) -> None:
 @scenario
 def the_leader_is_killed(cluster: DistantCluster) -> None:
     with load(cluster, "killed"):
-        cluster.nodes[LEADER].kill()
-    cluster.nodes[LEADER].start()
+        cluster.processes[LEADER].kill()
+    cluster.processes[LEADER].start()
     cluster.await_health()
 
 
@@ -98,7 +98,7 @@ def a_first_copy_before_the_tail_is_found(cluster: DistantCluster) -> None:
     threading.Thread(target=publisher.read_responses, daemon=True).start()
     publisher.send(1)
     until("the gateway knows the leader", publisher.is_done)
-    producer = Producer({"bootstrap.servers": cluster.addresses("kafka"), "linger.ms": 1_000, "log_level": 0})
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 1_000, "log_level": 0})
     producer.produce("busy", b"filler")
     assert producer.flush(TIMEOUT_S) == 0
 
@@ -110,14 +110,14 @@ def a_first_copy_before_the_tail_is_found(cluster: DistantCluster) -> None:
         producer.produce("busy", b"filler")
     assert producer.flush(TIMEOUT_S) == 0
     assert not publisher.is_done()
-    cluster.nodes[LEADER].kill()
+    cluster.processes[LEADER].kill()
     cluster.proxy.muted = None
     verify(cluster, publisher)
 
 
 @scenario
 def the_append_budget_refuses_requests(_: DistantCluster) -> None:
-    cluster = DistantCluster(ROUND_TRIP_S, ("limits.append_bytes=1MiB",))
+    cluster = DistantCluster(ROUND_TRIP_S, "--set=limits.append_bytes=1MiB")
     publishers = [Amqp(cluster, GATEWAY, f"large{index}") for index in range(3)]
     for publisher in publishers:
         cluster.lead(publisher.log, LEADER)

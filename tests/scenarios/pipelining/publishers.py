@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import amqp
 from distant import DistantCluster
-from harness import TIMEOUT_S
+from testbed import TIMEOUT_S
 
 
 class Publisher:
@@ -59,7 +59,7 @@ class Publisher:
 class Amqp(Publisher):
     def __init__(self, cluster: DistantCluster, node: int, log: str) -> None:
         # By default, py-amqp drops a connection after one second of backpressure.
-        self.connection = amqp.Connection(cluster.addresses("amqp", node), socket_settings={socket.TCP_USER_TIMEOUT: 0})
+        self.connection = amqp.Connection(cluster.nodes[node - 1]["amqp"], socket_settings={socket.TCP_USER_TIMEOUT: 0})
         self.connection.connect()
         self.channel = self.connection.channel()
         self.channel.queue_declare(log, durable=True, auto_delete=False)

@@ -3,70 +3,48 @@
 import asyncio
 import json
 import re
-import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
 
 import nats
 import pika
 import redis
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from harness import (BINARY, REPOSITORY, TIMEOUT_S, Flotilla, Process, cli, free_ports, new_path, run_scenarios,
-                     scenario, session, until)
+from testbed import (TIMEOUT_S, Hosts, Process, Servers, get, kafka_program, new_path, run_scenarios, scenario, session,
+                     until)
 
 HERE = Path(__file__).resolve().parent
 RACKS = {1: "a", 2: "b", 3: "c", 4: "c"}
 PARTITIONS = 6
 
 
-class Cluster:
+class Cluster(Servers):
     """Nodes 1 to 3. Node 4 can join later."""
 
     def __init__(self) -> None:
-        self.first_ports = {listener: free_ports(len(RACKS)) for listener in Flotilla.LISTENERS}
-        self.nodes: dict[int, Process] = {}
-        self.bootstrap = self.founders("kafka")
-        self.config = {"bootstrap.servers": self.bootstrap, "log_level": 0}
-        for node in (1, 2, 3):
-            self.add(node)
+        hosts = Hosts(new_path("cluster"), count=len(RACKS))
+        super().__init__(hosts, "--set=kafka.fetch_from_followers=true", "--set=storage.retention_check=1s")
+        self.grow(1, 2, 3)
+
+    def grow(self, *nodes: int) -> None:
+        for node in nodes:
+            self.add(node, f"--set=rack={RACKS[node]}")
         self.await_health()
 
-    def address(self, listener: str, node: int) -> str:
-        return f"127.0.0.1:{self.first_ports[listener] + node - 1}"
-
-    def founders(self, listener: str) -> str:
-        return ",".join(self.address(listener, node) for node in (1, 2, 3))
-
-    def add(self, node: int) -> None:
-        settings = [f"listeners.{listener}={self.address(listener, node)}" for listener in self.first_ports]
-        settings += [f"node_id={node}", f"rack={RACKS[node]}", f"data={new_path('data')}",
-                     f"seeds={self.founders('peer')}", f"bootstrap_expect={3 if node <= 3 else 1}",
-                     "kafka.fetch_from_followers=true", "storage.retention_check=1s"]
-        self.nodes[node] = Process(f"node{node}", [BINARY, "server", *(f"--set={setting}" for setting in settings)])
-
-    def cli(self, *words: Any) -> str:
-        return cli(*words, env={"FLOTILLA_BOOTSTRAP": self.bootstrap, "FLOTILLA_ADMIN": self.founders("admin")})
-
-    def get(self, node: int, path: str) -> str:
-        with suppress(OSError), urlopen(f"http://{self.address('admin', node)}{path}", timeout=TIMEOUT_S) as response:
-            return response.read().decode()
-        return ""
-
     def await_health(self) -> None:
-        until("all nodes are ready", lambda: all(self.get(node, "/readyz") for node in self.nodes))
+        self.await_ready()
         self.cli("cluster", "health", "--wait", f"--timeout={TIMEOUT_S}s")
 
     def metric(self, name: str) -> dict[int, int]:
         """The value on each running node."""
         pattern = rf"(?m)^flotilla_{re.escape(name)} (\d+)"
-        return {node: sum(map(int, re.findall(pattern, self.get(node, "/metrics"))))
-                for node, process in self.nodes.items() if not process.is_stopped}
+        return {node["id"]: sum(map(int, re.findall(pattern, get(f"{node['admin']}/metrics", TIMEOUT_S) or "")))
+                for node in self.nodes if not self.processes[node["id"]].is_stopped}
 
     def grown(self, name: str, before: dict[int, int]) -> set[int]:
         return {node for node, value in self.metric(name).items() if value > before[node]}
@@ -80,16 +58,15 @@ class Orders:
         self.groups: dict[str, list[Process]] = {"java": [], "librdkafka": []}
         self.written = 0
         cluster.cli("topic", "create", "orders", f"--partitions={PARTITIONS}")
-        self.producer = Producer(cluster.config | {"enable.idempotence": True})
+        self.producer = Producer(cluster.kafka_config | {"enable.idempotence": True})
         for group in self.groups:
-            with closing(Consumer(cluster.config | {"group.id": group})) as consumer:
+            with closing(Consumer(cluster.kafka_config | {"group.id": group})) as consumer:
                 starts = [TopicPartition("orders", partition, 0) for partition in range(PARTITIONS)]
                 consumer.commit(offsets=starts, asynchronous=False)
 
     def join(self, rack: str) -> None:
-        jars = subprocess.check_output([REPOSITORY / "tests/clients/peer/lib"], text=True).strip()
-        java = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", f"{jars}/*"]
-        commands = {"java": [*java, HERE / "Member.java"], "librdkafka": [sys.executable, HERE / "member.py"]}
+        java = kafka_program(HERE / "Member.java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m")
+        commands = {"java": java, "librdkafka": [sys.executable, HERE / "member.py"]}
         for group, command in commands.items():
             self.groups[group].append(Process(f"{group}-{rack}", [*command, self.cluster.bootstrap, rack]))
         until(f"the members in rack {rack} read", lambda: self.write_and_read() and
@@ -134,11 +111,11 @@ def consumers_read_locally_through_kills_and_rebalances() -> None:
 
     for node in (1, 3):
         orders.write(20)
-        cluster.nodes[node].kill()
+        cluster.processes[node].kill()
         orders.write_and_read()
         if node != 3:
             orders.await_local_reads({3})
-        cluster.nodes[node].start()
+        cluster.processes[node].start()
         cluster.await_health()
         orders.await_local_reads({3})
 
@@ -147,8 +124,7 @@ def consumers_read_locally_through_kills_and_rebalances() -> None:
     cluster.cli("node", "undrain", 3)
     orders.await_local_reads({3})
 
-    cluster.add(4)
-    cluster.await_health()
+    cluster.grow(4)
     with ThreadPoolExecutor() as threads:
         rebalance = threads.submit(cluster.cli, "rebalance", "apply", "--watch")
         until("the replicas have moved", lambda: orders.write_and_read() and rebalance.done())
@@ -160,7 +136,7 @@ def consumers_read_locally_through_kills_and_rebalances() -> None:
     cluster.await_health()
 
     orders.join("a")
-    cluster.nodes[2].kill()
+    cluster.processes[2].kill()
     orders.write_and_read()
     remote = "cross_rack_fetched_bytes_total"
 
@@ -176,7 +152,7 @@ def read_all(cluster: Cluster, topic: str, rack: str) -> list[tuple[Any, ...]]:
     config = {"group.id": "unused", "client.rack": rack, "enable.auto.commit": False, "enable.partition.eof": True,
               "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50}
     records = []
-    with closing(Consumer(cluster.config | config)) as consumer:
+    with closing(Consumer(cluster.kafka_config | config)) as consumer:
         consumer.assign([TopicPartition(topic, 0, 0)])
         while not (record := consumer.poll(TIMEOUT_S)).error():
             records.append((record.offset(), record.key(), record.value(), record.headers(), record.timestamp()))
@@ -205,16 +181,16 @@ def followers_serve_every_kind_of_log() -> None:
         cluster.cli("topic", "create", topic, "--partitions=1")
     cluster.cli("topic", "create", "compacted", "--partitions=1", "--config=cleanup.policy=compact",
                 "--config=segment.ms=100", "--config=max.compaction.lag.ms=100")
-    producer = Producer(cluster.config)
+    producer = Producer(cluster.kafka_config)
     for number in range(10):
         for topic in ("trimmed", "compacted"):
             producer.produce(topic, str(number), key=str(min(number, 1)))
         producer.flush()
-    admin = AdminClient(cluster.config)
+    admin = AdminClient(cluster.kafka_config)
     for deleted in admin.delete_records([TopicPartition("trimmed", 0, 8)]).values():
         deleted.result()
 
-    transactional = Producer(cluster.config | {"transactional.id": "writer", "transaction.timeout.ms": 600_000})
+    transactional = Producer(cluster.kafka_config | {"transactional.id": "writer", "transaction.timeout.ms": 600_000})
     transactional.init_transactions()
     # The last transaction stays open.
     for end in (transactional.abort_transaction, transactional.commit_transaction, transactional.flush):
@@ -223,8 +199,8 @@ def followers_serve_every_kind_of_log() -> None:
         transactional.flush()
         end()
 
-    redis.Redis(host="127.0.0.1", port=cluster.first_ports["redis"]).xadd("entries", {"field": "value"})
-    with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", cluster.first_ports["amqp"])) as connection:
+    redis.Redis(*cluster.address("redis")).xadd("entries", {"field": "value"})
+    with pika.BlockingConnection(pika.ConnectionParameters(*cluster.address("amqp"))) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
         for kind in ("quorum", "stream"):
@@ -245,7 +221,7 @@ def followers_serve_every_kind_of_log() -> None:
 
 
 async def write_jetstream(cluster: Cluster) -> None:
-    async with await nats.connect(cluster.address("nats", 1)) as connection:
+    async with await nats.connect(cluster.nodes[0]["nats"]) as connection:
         jetstream = connection.jetstream(timeout=TIMEOUT_S)
         await jetstream.add_stream(name="events", subjects=["events"])
         await jetstream.publish("events", b"body")
