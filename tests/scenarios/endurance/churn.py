@@ -13,7 +13,7 @@ import redis
 from confluent_kafka import AcknowledgeType, KafkaError, KafkaException
 from confluent_kafka.admin import NewTopic
 from nats.js.errors import KeyNotFoundError
-from testbed import EXPIRY_S, REQUEST_TIMEOUT_S, Testbed, produce
+from secure_cluster import EXPIRY_S, REQUEST_TIMEOUT_S, SecureCluster, produce
 from traffic import JetStream, Redis, Shares, new_id
 
 UNDELETED_GROUPS_MAX = 10
@@ -35,7 +35,7 @@ def complete(requests: dict[str, Any], harmless_code: int) -> None:
             raise error
 
 
-def topics(cluster: Testbed, name: str) -> None:
+def topics(cluster: SecureCluster, name: str) -> None:
     """A topic, a transactional id, a producer id and a consumer group."""
     admin = cluster.admin()
     complete(admin.create_topics([NewTopic(name, 1)]), KafkaError.TOPIC_ALREADY_EXISTS)
@@ -55,7 +55,7 @@ def topics(cluster: Testbed, name: str) -> None:
     complete(admin.delete_topics([name]), KafkaError.UNKNOWN_TOPIC_OR_PART)
 
 
-def share_groups(cluster: Testbed, name: str) -> None:
+def share_groups(cluster: SecureCluster, name: str) -> None:
     """If a fault hides that a member left, its group is not empty until the session ends. A later run deletes it."""
     undeleted_groups.add(name)
     with cluster.share_consumer(name) as consumer:
@@ -72,7 +72,7 @@ def share_groups(cluster: Testbed, name: str) -> None:
     assert len(undeleted_groups) <= UNDELETED_GROUPS_MAX, "share groups cannot be deleted"
 
 
-def queues(cluster: Testbed, name: str) -> None:
+def queues(cluster: SecureCluster, name: str) -> None:
     """A message expires into an exclusive queue. Another one stays behind in a queue that expires."""
     with cluster.amqp() as channel:
         dead_letters = channel.queue_declare("", exclusive=True).method.queue
@@ -88,7 +88,7 @@ def queues(cluster: Testbed, name: str) -> None:
         channel.basic_publish("", queue, name, mandatory=True)
 
 
-def keys(cluster: Testbed, name: str) -> None:
+def keys(cluster: SecureCluster, name: str) -> None:
     """Strings, a stream, a consumer group and a channel."""
     with cluster.redis() as client:
         for key in (f"{name}:{number}" for number in range(5)):
@@ -114,7 +114,7 @@ def keys(cluster: Testbed, name: str) -> None:
             first(lambda: subscriber.get_message(timeout=1))
 
 
-def subjects(cluster: Testbed, name: str) -> None:
+def subjects(cluster: SecureCluster, name: str) -> None:
     """A subscription, a key with its watcher, and a consumer that is abandoned with an unacknowledged message."""
     with cluster.nats() as (client, wait):
         subscription = wait(client.subscribe(name))

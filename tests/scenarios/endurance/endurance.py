@@ -5,7 +5,6 @@ import argparse
 import json
 import math
 import os
-import shutil
 import sys
 import time
 from functools import partial
@@ -13,10 +12,10 @@ from pathlib import Path
 
 from churn import APPLICATIONS
 from growth import P99, Sample, Timeline
-from harness import REPOSITORY, WORK, report, session, until
 from ledger import LATE, LIVE, READERS
 from samples import measure
-from testbed import FAULTS, SURVIVOR, Testbed
+from secure_cluster import FAULTS, SURVIVOR, FaultyCluster
+from testbed import REPOSITORY, WORK, report, session, until
 from traffic import Compaction, create_traffic
 from workers import Churner, LateReader, LiveReader, Worker, fail, failures
 
@@ -48,17 +47,13 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for all nodes")
     parser.add_argument("--lose", action="store_true",
                         help="tests the checker: injects no faults, but deletes unread messages, so the run must fail")
-    try:
-        return parser.parse_args()
-    except SystemExit:
-        shutil.rmtree(WORK)
-        raise
+    return parser.parse_args()
 
 
 class Run:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
-        self.cluster = Testbed(options.set)
+        self.cluster = FaultyCluster(options.set)
         self.traffic = create_traffic(self.cluster)
         self.compaction = Compaction(self.cluster)
 

@@ -11,7 +11,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 from growth import ARCHIVE, DESCRIPTORS, DISK, MEMORY, Sample
-from testbed import NODES, Testbed
+from secure_cluster import NODES, FaultyCluster
 
 MIB = 1 << 20
 FILE_KINDS = {".sst": "tables", ".blob": "blob files", ".values": "value log", ".log": "write-ahead log"}
@@ -62,7 +62,7 @@ def metric_values(text: str) -> dict[str, float]:
     return values
 
 
-def measure(cluster: Testbed) -> Sample:
+def measure(cluster: FaultyCluster) -> Sample:
     sample: Sample = defaultdict(dict)
     for node in NODES:
         files = mebibytes_by_kind(cluster.data / f"node-{node}")

@@ -14,7 +14,7 @@ from itertools import count
 import pika
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, AcknowledgeType, KafkaError, KafkaException, TopicPartition
 from ledger import LATE, LIVE, READERS, Ledger, payload
-from testbed import EXPIRY_S, REQUEST_TIMEOUT_S, Testbed, produce
+from secure_cluster import EXPIRY_S, REQUEST_TIMEOUT_S, SecureCluster, produce
 
 Session = Generator[None, None, None]
 PARTITIONS = 3
@@ -32,7 +32,7 @@ class Traffic(ABC):
     log: str
     writes_per_second = 1.5
 
-    def __init__(self, cluster: Testbed) -> None:
+    def __init__(self, cluster: SecureCluster) -> None:
         self.cluster = cluster
         self.ledger = Ledger(self.log)
         self.create()
@@ -254,7 +254,7 @@ class Compaction:
     KEYS_PER_STEP = 5
     LIVE_KEYS = 1_000
 
-    def __init__(self, cluster: Testbed) -> None:
+    def __init__(self, cluster: SecureCluster) -> None:
         self.cluster = cluster
         self.next_key = 0
         self.expected: dict[bytes, bytes] = {}
@@ -288,5 +288,5 @@ class Compaction:
         assert not wrong, f"{len(wrong)} keys do not have their last acknowledged value, such as {wrong[:5]}"
 
 
-def create_traffic(cluster: Testbed) -> list[Traffic]:
+def create_traffic(cluster: SecureCluster) -> list[Traffic]:
     return [Kafka(cluster), Transactions(cluster), Shares(cluster), Amqp(cluster), Redis(cluster), JetStream(cluster)]

@@ -13,9 +13,9 @@ import nats
 import pika
 import redis
 from confluent_kafka import KafkaException
-from harness import report
 from ledger import LATE, LIVE
-from testbed import Testbed
+from secure_cluster import SecureCluster
+from testbed import report
 from traffic import Session, Traffic
 
 CLIENT_ERRORS = (OSError, KafkaException, pika.exceptions.AMQPError, redis.RedisError, nats.errors.Error,
@@ -108,7 +108,7 @@ class LateReader(Worker):
 
 
 class Churner(Worker):
-    def __init__(self, cluster: Testbed, application: Callable[[Testbed, str], None], rate: float) -> None:
+    def __init__(self, cluster: SecureCluster, application: Callable[[SecureCluster, str], None], rate: float) -> None:
         def session() -> Session:
             yield application(cluster, f"{application.__name__}-{self.steps}")
 

@@ -2,7 +2,7 @@
 
 from counting import TOPICS, CountedTraffic
 from deployment import Deployment
-from harness import run_scenarios, scenario, session
+from testbed import run_scenarios, scenario, session
 
 # The loss of the nodes 1 and 2 takes the majority of a log in each protocol, and one replica or none of the others.
 WITHOUT_MAJORITY = {("kafka", 0): "1,2,3", ("live", 0): "2,1,4", ("redis", 0): "1,2,5", ("nats", 0): "2,1,3"}

@@ -8,8 +8,8 @@ from functools import partial
 
 from deployment import Deployment
 from endurance import stop
-from harness import report, until
 from ledger import LATE, LIVE, READERS, payload
+from testbed import report, until
 from traffic import PARTITIONS, Amqp, JetStream, Kafka, Redis, Traffic
 from workers import Worker, failures
 

@@ -5,9 +5,9 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from harness import BINARY, WORK, Process, cli, kafka_login, new_path, report, until
-from testbed import SETTINGS, Testbed
-from zones import Zones, run
+from secure_cluster import SETTINGS, SecureCluster
+from testbed import BINARY, WORK, Process, cli, new_path, report, run, until
+from testbed.network import Zones
 
 ROUND_TRIP_MS = 30
 HOSTS = 7
@@ -15,8 +15,8 @@ PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "nats": 4222, "admin": 9640
 PEER_PORT = 9740
 
 
-class Deployment(Testbed):
-    """Has the commands and clients of the testbed, but runs separate servers instead of `flotilla dev`."""
+class Deployment(SecureCluster):
+    """Runs the servers from the files of `flotilla init` and `flotilla node add`."""
 
     retention_s = 86_400
 
@@ -29,14 +29,8 @@ class Deployment(Testbed):
 
         self.directory = new_path("prod")
         cli("init", "--hosts", self.hosts[1], "--out", self.directory)
-        password_file = self.directory / "admin.password"
-        self.user = "admin"
-        self.password = password_file.read_text().strip()
-        self.ca = str(self.directory / "ca.pem")
-        self.prepare_tls()
-        self.client_env = {"FLOTILLA_USER": self.user, "FLOTILLA_PASSWORD_FILE": str(password_file),
-                           "FLOTILLA_CA": self.ca}
         self.start_empty(1)
+        self.prepare_tls()
 
     def config(self, node: int) -> Path:
         return self.directory / f"node{node}.toml"
@@ -58,12 +52,10 @@ class Deployment(Testbed):
 
     def update_addresses(self) -> None:
         """Points new clients and commands at the running nodes."""
-        self.nodes = [{name: f"{self.hosts[node]}:{port}" for name, port in PORTS.items()} for node in self.servers]
-        bootstrap = ",".join(node["kafka"] for node in self.nodes)
-        self.client_env |= {"FLOTILLA_BOOTSTRAP": bootstrap,
-                            "FLOTILLA_ADMIN": ",".join(node["admin"] for node in self.nodes)}
-        self.kafka_config = {"bootstrap.servers": bootstrap, "log_level": 0,
-                             **kafka_login(self.user, self.password, self.ca)}
+        nodes = [{"id": node, **{name: f"{self.hosts[node]}:{port}" for name, port in PORTS.items()}}
+                 for node in self.servers]
+        self.connect(nodes, {"user": "admin", "password_file": f"{self.directory}/admin.password",
+                             "ca": f"{self.directory}/ca.pem"})
 
     def await_health(self) -> None:
         """Waits until exactly the running nodes are ready, and no replica is being copied."""

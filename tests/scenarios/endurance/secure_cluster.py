@@ -1,7 +1,6 @@
 """The secure cluster of the endurance test, its faults, and a connection to it in each protocol."""
 
 import asyncio
-import base64
 import logging
 import os
 import random
@@ -10,7 +9,6 @@ import ssl
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from http.client import HTTPSConnection
 from typing import Any
 
 import confluent_kafka
@@ -18,9 +16,9 @@ import nats
 import pika
 import redis
 from confluent_kafka.admin import AdminClient
-from harness import Flotilla, new_file, new_path, until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from testbed import Cluster, Flotilla, new_file, new_path, request, until
 
 NODES = (1, 2, 3)
 # This node is never restarted, because a restart would hide a leak.
@@ -47,9 +45,68 @@ CONFIGS = {
 }
 
 
-class Testbed(Flotilla):
+class SecureCluster(Cluster):
+    """Connects the clients of each protocol with TLS and a login."""
+
     retention_s = RETENTION_S
 
+    def prepare_tls(self) -> None:
+        self.tls = ssl.create_default_context(cafile=self.ca)
+        # Otherwise, redis-py parses all the system's certificates for each connection.
+        os.environ["SSL_CERT_FILE"] = self.ca
+        # nats-py causes a warning whenever a TLS connection ends.
+        logging.getLogger("asyncio").setLevel(logging.ERROR)
+
+    def any_address(self, listener: str) -> tuple[str, int]:
+        return self.address(listener, random.choice(self.nodes)["id"])
+
+    def admin(self) -> Any:
+        return AdminClient(self.kafka_config | {"sasl.mechanism": "SCRAM-SHA-256"})
+
+    def producer(self, config: dict[str, Any] | None = None) -> Any:
+        return confluent_kafka.Producer(self.kafka_config | {"enable.idempotence": True} | (config or {}))
+
+    def consumer(self, group: str, config: dict[str, Any] | None = None) -> Any:
+        defaults = {"group.id": group, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+        return closing(confluent_kafka.Consumer(self.kafka_config | defaults | (config or {})))
+
+    def share_consumer(self, group: str) -> Any:
+        config = {"group.id": group, "share.acknowledgement.mode": "explicit"}
+        return closing(confluent_kafka.ShareConsumer(self.kafka_config | config))
+
+    @contextmanager
+    def amqp(self) -> Iterator[Any]:
+        host, port = self.any_address("amqp")
+        parameters = pika.ConnectionParameters(host, port, ssl_options=pika.SSLOptions(self.tls, host),
+                                               credentials=pika.PlainCredentials(self.user, self.password))
+        with pika.BlockingConnection(parameters) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            yield channel
+
+    def redis(self) -> Any:
+        return redis.Redis(*self.any_address("redis"), username=self.user, password=self.password, protocol=2, ssl=True,
+                           ssl_ca_certs=self.ca, socket_timeout=REQUEST_TIMEOUT_S, retry=Retry(NoBackoff(), 0))
+
+    @contextmanager
+    def nats(self) -> Iterator[tuple[Any, Callable[[Any], Any]]]:
+        """Yields a client, and the function that runs its coroutines."""
+
+        async def ignore(_: Exception) -> None:
+            """The request that fails reports the error."""
+
+        host, port = self.any_address("nats")
+        with asyncio.Runner() as runner:
+            client = runner.run(nats.connect(
+                f"nats://{host}:{port}", user=self.user, password=self.password, tls=self.tls,
+                allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0, error_cb=ignore))
+            try:
+                yield client, runner.run
+            finally:
+                runner.run(client.close())
+
+
+class FaultyCluster(Flotilla, SecureCluster):
     def __init__(self, settings: list[str]) -> None:
         self.terminated_pids: list[int] = []
         self.archive = new_path("archive")
@@ -61,13 +118,6 @@ class Testbed(Flotilla):
         self.kafka_config["sasl.mechanism"] = "PLAIN"
         self.cli("cluster", "config", "set", *(f"{key}={value}" for key, value in CONFIGS.items()))
         self.cli("archive", "on", "--every=30s", f"--keep={RETENTION_S // 2}s")
-
-    def prepare_tls(self) -> None:
-        self.tls = ssl.create_default_context(cafile=self.ca)
-        # Otherwise, redis-py parses all the system's certificates for each connection.
-        os.environ["SSL_CERT_FILE"] = self.ca
-        # nats-py causes a warning whenever a TLS connection ends.
-        logging.getLogger("asyncio").setLevel(logging.ERROR)
 
     def check(self) -> None:
         assert self.child.poll() is None, "flotilla dev has exited"
@@ -98,65 +148,9 @@ class Testbed(Flotilla):
         time.sleep(FAULT_S)
         self.control("restart", *nodes)
 
-    def address(self, listener: str, node: int | None = None) -> tuple[str, int]:
-        chosen = self.nodes[node - 1] if node else random.choice(self.nodes)
-        host, _, port = chosen[listener].rpartition("/")[2].rpartition(":")
-        return host, int(port)
-
     def metrics(self, node: int) -> str:
-        login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
-        host, port = self.address("admin", node)
-        with closing(HTTPSConnection(host, port, timeout=REQUEST_TIMEOUT_S, context=self.tls)) as connection:
-            connection.request("GET", "/metrics", headers={"Authorization": f"Basic {login}"})
-            response = connection.getresponse()
-            if response.status != 200:
-                raise ConnectionError(f"/metrics responded with status {response.status}")
-            return response.read().decode()
-
-    def admin(self) -> Any:
-        return AdminClient(self.kafka_config | {"sasl.mechanism": "SCRAM-SHA-256"})
-
-    def producer(self, config: dict[str, Any] | None = None) -> Any:
-        return confluent_kafka.Producer(self.kafka_config | {"enable.idempotence": True} | (config or {}))
-
-    def consumer(self, group: str, config: dict[str, Any] | None = None) -> Any:
-        defaults = {"group.id": group, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
-        return closing(confluent_kafka.Consumer(self.kafka_config | defaults | (config or {})))
-
-    def share_consumer(self, group: str) -> Any:
-        config = {"group.id": group, "share.acknowledgement.mode": "explicit"}
-        return closing(confluent_kafka.ShareConsumer(self.kafka_config | config))
-
-    @contextmanager
-    def amqp(self) -> Iterator[Any]:
-        host, port = self.address("amqp")
-        parameters = pika.ConnectionParameters(host, port, ssl_options=pika.SSLOptions(self.tls, host),
-                                               credentials=pika.PlainCredentials(self.user, self.password))
-        with pika.BlockingConnection(parameters) as connection:
-            channel = connection.channel()
-            channel.confirm_delivery()
-            yield channel
-
-    def redis(self) -> Any:
-        return redis.Redis(*self.address("redis"), username=self.user, password=self.password, protocol=2, ssl=True,
-                           ssl_ca_certs=self.ca, socket_timeout=REQUEST_TIMEOUT_S, retry=Retry(NoBackoff(), 0))
-
-    @contextmanager
-    def nats(self) -> Iterator[tuple[Any, Callable[[Any], Any]]]:
-        """Yields a client, and the function that runs its coroutines."""
-
-        async def ignore(_: Exception) -> None:
-            """The request that fails reports the error."""
-
-        host, port = self.address("nats")
-        with asyncio.Runner() as runner:
-            client = runner.run(nats.connect(
-                f"nats://{host}:{port}", user=self.user, password=self.password, tls=self.tls,
-                allow_reconnect=False, max_reconnect_attempts=1, reconnect_time_wait=0, error_cb=ignore))
-            try:
-                yield client, runner.run
-            finally:
-                runner.run(client.close())
+        return request(f"{self.nodes[node - 1]['admin']}/metrics", login=f"{self.user}:{self.password}", ca=self.ca,
+                       timeout_s=REQUEST_TIMEOUT_S)
 
 
 def produce(producer: Any, topic: str, records: list[tuple[bytes, Any]]) -> None:
