@@ -6,20 +6,18 @@ The temporary directory (TMPDIR) needs room for about 2.5 times the largest size
 
 import argparse
 import os
-import re
 import shutil
 import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 
 from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
-from brokers import Kafka, kafka_program
-from harness import TIMEOUT_S, Flotilla, Process, new_file, report, scope, session, until
 from kafka_sides import Migration, Side
+from testbed import TIMEOUT_S, Flotilla, Process, kafka_program, memory_mib, new_file, report, scope, session, until
+from testbed.brokers import Kafka
 
 TOPIC = "events"
 PARTITIONS = 6
@@ -122,8 +120,7 @@ def copy(move: Migration, tool: str, records: int) -> Result:
     copy_s = await_records(move.new, copier, records) - first
     if tool == MIGRATE:
         until("the copy is verified", lambda: move.status().get("lag") == 0, TIMEOUT_S + 10 * copy_s)
-    peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{copier.child.pid}/status").read_text())[1]
-    return Result(copy_s, time.monotonic() - started, int(peak_kib) / 1024)
+    return Result(copy_s, time.monotonic() - started, memory_mib(copier.child.pid, "VmHWM"))
 
 
 def measure(kafka: Kafka, tool: str, megabytes: int) -> Result:

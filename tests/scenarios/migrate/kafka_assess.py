@@ -5,9 +5,9 @@ import tomllib
 from typing import Any
 
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition, admin
-
-from brokers import Kafka, certificates, kafka_program, output
-from harness import TIMEOUT_S, Flotilla, attempt, cli, new_path, run_scenarios, scenario, session, until
+from testbed import (TIMEOUT_S, Flotilla, attempt, cli, kafka_program, new_path, output, run_scenarios, scenario,
+                     session, until)
+from testbed.brokers import Kafka, certificates
 
 
 def wait(futures: dict[Any, Any]) -> None:

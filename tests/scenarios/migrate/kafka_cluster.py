@@ -10,11 +10,10 @@ from typing import Any
 
 from confluent_kafka import KafkaException, TopicPartition, admin
 
-from brokers import kafka_program, output
-from harness import (TIMEOUT_S, WORK, Process, free_ports, new_file, new_path, report, run_scenarios, scenario, session,
-                     until)
 from kafka_load import PARTITIONS, Application, running
 from kafka_sides import Migration, Side, only_result, retrying
+from testbed import (TIMEOUT_S, WORK, Process, free_ports, kafka_program, new_file, new_path, output, report,
+                     run_scenarios, scenario, session, until)
 
 CONTROLLER = 9
 BURST = 30_000
@@ -57,7 +56,7 @@ class Server(Process):
 
 
 class Cluster:
-    """Has the attributes of `brokers.Kafka` that a `Migration` uses."""
+    """Has the attributes of `testbed.brokers.Kafka` that a `Migration` uses."""
 
     def __init__(self) -> None:
         port = free_ports(4)

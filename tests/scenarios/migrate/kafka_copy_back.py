@@ -5,9 +5,9 @@ import secrets
 
 from confluent_kafka import admin
 
-from brokers import Kafka, certificates
-from harness import Flotilla, new_file, run_scenarios, scenario, session, until
 from kafka_sides import Migration, only_result
+from testbed import Flotilla, new_file, run_scenarios, scenario, session, until
+from testbed.brokers import Kafka, certificates
 
 PLAIN_PASSWORD = secrets.token_hex()
 

@@ -5,9 +5,9 @@ import signal
 from contextlib import closing
 from pathlib import Path
 
-from brokers import Kafka
-from harness import TIMEOUT_S, Flotilla, new_path, run_scenarios, scenario, session, until
 from kafka_sides import COMPACTED, QUICK_CLEANER, Migration, Side, change_byte, only_result, segment
+from testbed import TIMEOUT_S, Flotilla, new_path, run_scenarios, scenario, session, until
+from testbed.brokers import Kafka
 
 
 @scenario

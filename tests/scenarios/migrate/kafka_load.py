@@ -9,8 +9,8 @@ from typing import Any
 
 from confluent_kafka import KafkaError, Producer, TopicPartition
 
-from harness import TIMEOUT_S, until
 from kafka_sides import Side, numbered, retrying
+from testbed import TIMEOUT_S, until
 
 PARTITIONS = 3
 WRITE_INTERVAL_S = 0.04

@@ -13,9 +13,10 @@ from kafka.protocol.api_key import ApiKey
 from kafka.protocol.metadata import ApiVersionsResponse, MetadataResponse
 from kafka.record.legacy_records import LegacyRecordBatchBuilder
 
-from brokers import Kafka, kafka_program, output
-from harness import TIMEOUT_S, Flotilla, attempt, free_ports, run_scenarios, scenario, session, until
 from kafka_sides import Migration, Side, only_result, segment
+from testbed import (TIMEOUT_S, Flotilla, attempt, free_ports, kafka_program, output, run_scenarios, scenario, session,
+                     until)
+from testbed.brokers import Kafka
 
 UNSUPPORTED_VERSION = 35
 OLD_VERSIONS = {ApiKey.ApiVersions: 3, ApiKey.Metadata: 11, ApiKey.Fetch: 12, ApiKey.OffsetFetch: 7}

@@ -4,10 +4,11 @@ import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
 
-from brokers import Kafka, kafka_program, output
-from harness import Flotilla, new_file, new_path, report, run_scenarios, scenario, scope, session, until
 from kafka_load import Application, Transactional, running
 from kafka_sides import COMPACTED, QUICK_CLEANER, Migration, Side, change_byte, numbered, segment
+from testbed import (Flotilla, kafka_program, new_file, new_path, output, report, run_scenarios, scenario, scope,
+                     session, until)
+from testbed.brokers import Kafka
 
 YEAR_MS = 365 * 86_400_000
 HIGH_START = 2**32 + 1000

@@ -17,9 +17,9 @@ from kafka.protocol.consumer import HeartbeatRequest, OffsetCommitRequest
 from kafka.protocol.metadata import MetadataRequest
 from kafka.protocol.producer import ProduceRequest
 
-from brokers import Kafka
-from harness import free_ports, report, run_scenarios, scenario, session, until
 from kafka_sides import Migration, only_result
+from testbed import free_ports, report, run_scenarios, scenario, session, until
+from testbed.brokers import Kafka
 
 READS = {"ApiVersions", "Fetch", "FindCoordinator", "OffsetFetch", "ConsumerGroupDescribe", "ShareGroupDescribe"}
 HOUR_MS = "3600000"

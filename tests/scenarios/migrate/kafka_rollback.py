@@ -1,8 +1,8 @@
 """The way back to Kafka: the copy back, a rollback with and without Flotilla, and writes on both sides."""
 
-from brokers import Kafka
-from harness import Flotilla, run_scenarios, scenario, session, until
 from kafka_sides import Migration
+from testbed import Flotilla, run_scenarios, scenario, session, until
+from testbed.brokers import Kafka
 
 
 def cut_over(kafka: Kafka, name: str, *others: str, flotilla: Flotilla | None = None) -> Migration:

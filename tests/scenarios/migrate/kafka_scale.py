@@ -4,9 +4,9 @@ import os
 import re
 from pathlib import Path
 
-from brokers import Kafka
-from harness import TIMEOUT_S, Flotilla, run_scenarios, scenario, session, until
 from kafka_sides import Migration
+from testbed import TIMEOUT_S, Flotilla, run_scenarios, scenario, session, until
+from testbed.brokers import Kafka
 
 MEMORY_KIB_MAX = 256 * 1024
 

@@ -10,9 +10,8 @@ from typing import Any, NamedTuple
 from confluent_kafka import (OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException,
                              Producer, ShareConsumer, TopicPartition, admin)
 from kafka.record.util import calc_crc32c
-
-from brokers import Kafka, certificates
-from harness import TIMEOUT_S, Flotilla, until
+from testbed import TIMEOUT_S, Flotilla, until
+from testbed.brokers import Kafka, certificates
 
 # Settings of the broker, and configs of a topic, with which Kafka compacts within a second.
 QUICK_CLEANER = ("log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=4000000")

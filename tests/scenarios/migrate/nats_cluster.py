@@ -8,13 +8,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 from nacl.signing import SigningKey
 
-from brokers import Nats
-from harness import Flotilla, cli, free_ports, new_file, run_scenarios, scenario, session, until
 from nats_sides import READER, READS, USERS, Application, Json, Migration, Side, wait
+from testbed import Flotilla, cli, free_ports, get, new_file, run_scenarios, scenario, session, until
+from testbed.brokers import Nats
 
 # A client leaves a paused server within a few seconds.
 APPLICATION = {"user": "app", "password": "app", "ping_interval": 1, "max_outstanding_pings": 3,
@@ -23,10 +22,7 @@ APPLICATION = {"user": "app", "password": "app", "ping_interval": 1, "max_outsta
 
 def monitor(server: Nats, path: str) -> Json:
     """Empty while the server is away or reports an error."""
-    without_proxy = build_opener(ProxyHandler({}))
-    with suppress(OSError), without_proxy.open(f"http://{server.monitoring}/{path}", timeout=3) as page:
-        return json.load(page)
-    return {}
+    return json.loads(get(f"http://{server.monitoring}/{path}", timeout_s=3) or "{}")
 
 
 class Move(Migration):

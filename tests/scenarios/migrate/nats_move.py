@@ -12,9 +12,9 @@ from contextlib import suppress
 
 from nats.js.errors import KeyWrongLastSequenceError
 
-from brokers import Nats
-from harness import attempt, cli, run_scenarios, scenario, session, until
 from nats_sides import HIGH, PASSWORD, READER, SECOND, USERS, Application, Json, Side, migration, wait
+from testbed import attempt, cli, run_scenarios, scenario, session, until
+from testbed.brokers import Nats
 
 
 @scenario

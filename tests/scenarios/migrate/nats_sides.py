@@ -12,9 +12,8 @@ from itertools import count
 from typing import Any
 
 import nats
-
-from brokers import Nats, certificates
-from harness import TIMEOUT_S, Flotilla, new_file, until
+from testbed import TIMEOUT_S, Flotilla, new_file, until
+from testbed.brokers import Nats, certificates
 
 Json = dict[str, Any]
 

@@ -3,7 +3,6 @@
 Both sides require TLS and a login. The scenarios also pin what docs/develop/from-rabbitmq.md says about the shovel.
 """
 
-import base64
 import json
 import secrets
 import socket
@@ -11,7 +10,6 @@ import ssl
 import subprocess
 import threading
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -19,10 +17,9 @@ from typing import Any
 from urllib.parse import quote
 
 import pika
-
-from brokers import Rabbit, certificates
-from harness import (ENVIRONMENT, TIMEOUT_S, WORK, Flotilla, Process, attempt, cli, free_ports, new_file,
+from testbed import (ENVIRONMENT, TIMEOUT_S, WORK, Flotilla, Process, attempt, cli, free_ports, new_file, request_json,
                      run_scenarios, scenario, session, until)
+from testbed.brokers import Rabbit, certificates
 
 SECRET = secrets.token_hex()
 PASSWORD = f"{SECRET} :@/'\"\\$&"
@@ -35,16 +32,13 @@ class Side:
 
     def __init__(self, url: str, login: str, addresses: list[str], ca: str) -> None:
         self.url = url
-        self.login = base64.b64encode(login.encode()).decode()
+        self.login = login
+        self.ca = ca
         self.addresses = addresses
         self.tls = ssl.create_default_context(cafile=ca)
 
     def api(self, method: str, path: str, body: Any = None) -> Any:
-        headers = {"Authorization": f"Basic {self.login}", "Content-Type": "application/json"}
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(f"{self.url}/api/{path}", data, headers, method=method)
-        with urllib.request.urlopen(request, context=self.tls, timeout=TIMEOUT_S) as response:
-            return json.loads(response.read() or "null")
+        return request_json(f"{self.url}/api/{path}", body, method=method, login=self.login, ca=self.ca)
 
     def names(self, path: str) -> list[str]:
         return sorted(row["name"] for row in self.api("GET", path))

@@ -8,9 +8,9 @@ from typing import Any
 
 import redis
 
-from brokers import Redis
-from harness import TIMEOUT_S, free_ports, run_scenarios, scenario, session, until
 from redis_sides import Application, Migration, plain_client, plain_server, state, values
+from testbed import TIMEOUT_S, free_ports, run_scenarios, scenario, session, until
+from testbed.brokers import Redis
 
 # The slots of each shard, by a hash tag that belongs to the shard.
 SHARDS = {"b": (0, 5460), "c": (5461, 10922), "a": (10923, 16383)}

@@ -3,8 +3,8 @@
 import json
 import signal
 
-from harness import Flotilla, attempt, run_scenarios, scenario, session, until
 from redis_sides import PASSWORD, Application, Sides, login, values
+from testbed import Flotilla, attempt, run_scenarios, scenario, session, until
 
 
 @scenario

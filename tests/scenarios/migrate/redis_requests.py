@@ -9,8 +9,8 @@ from typing import Any
 
 import redis
 
-from harness import run_scenarios, scenario, session, until
 from redis_sides import Application, Migration, plain_client, plain_server, state, values
+from testbed import run_scenarios, scenario, session, until
 
 READS = {"AUTH", "HELLO", "SCAN", "EXISTS", "TYPE", "GET", "PTTL", "XINFO", "XLEN", "XRANGE", "XPENDING"}
 ASSESSMENTS = {"INFO", "CONFIG GET", "PUBSUB"}

@@ -8,9 +8,8 @@ from itertools import count
 from typing import Any
 
 import redis
-
-from brokers import Redis, certificates
-from harness import Flotilla, Process, until
+from testbed import Flotilla, Process, until
+from testbed.brokers import Redis, certificates
 
 PASSWORD = secrets.token_hex(16)
 READING = "+@read +@connection"
