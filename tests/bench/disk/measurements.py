@@ -226,7 +226,7 @@ def grow(trial: Trial, binary: Path, *settings: str) -> Iterator[Stage]:
                 time.sleep(2)
                 memory.append(nodes.proc("status", "VmRSS") / 1024)
             p99_ms = quantiles(latencies, n=100, method="inclusive")[-1]
-            file_count = len(list(files(nodes.site.folder)))
+            file_count = len(list(files(nodes.hosts.directory)))
             yield Stage(gigabytes, file_count, p99_ms, writing_mib, median(memory), median(restarts))
 
 

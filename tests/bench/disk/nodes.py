@@ -3,18 +3,15 @@ Every scenario has its own network namespace, so the ports are fixed."""
 
 import os
 import re
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
-from http.client import HTTPConnection
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import programs
-from systems import Site
-from watch import Failed
+from testbed import Hosts, Servers, scope
 
 PORTS = {"kafka": 21000, "peer": 21010, "admin": 21020, "amqp": 21030, "redis": 21040, "nats": 21050}
 TIMEOUT = 300
@@ -29,13 +26,14 @@ def wait_until(holds: Callable[[], bool], seconds: float = TIMEOUT) -> bool:
     return True
 
 
-def address(listener: str, node: int = 1) -> str:
-    return f"127.0.0.1:{PORTS[listener] + node}"
+def address(listener: str) -> str:
+    """Of node 1."""
+    return f"127.0.0.1:{PORTS[listener]}"
 
 
 def peer_bytes() -> int:
     """The bytes that the open connections between the nodes have carried, in both directions."""
-    sockets = programs.output("ss", "-Htin", f"dport > :{PORTS['peer']} and dport < :{PORTS['admin']}")
+    sockets = programs.output("ss", "-Htin", f"dport >= :{PORTS['peer']} and dport < :{PORTS['admin']}")
     return sum(map(int, re.findall(r"bytes_(?:acked|received):(\d+)", sockets)))
 
 
@@ -51,54 +49,32 @@ def allocated_bytes(root: Path) -> int:
     return sum(size for _, size in files(root))
 
 
-@dataclass
-class Nodes:
-    site: Site
-    binary: Path
-    ids: range
-    settings: list[str]
+class Nodes(Servers):
+    def __init__(self, binary: Path, directory: Path, count: int, *settings: str) -> None:
+        options = (f"--set={setting}" for setting in settings)
+        super().__init__(Hosts(directory, count=count), *options, ports=PORTS, binary=binary, env=os.environ)
+        self.add_all()
 
     @property
     def pids(self) -> list[int]:
-        return [process.pid for process in self.site.processes]
+        return [process.child.pid for process in self.processes.values()]
 
     def start(self) -> None:
-        for node in self.ids:
-            command = [self.binary, "server", f"--node-id={node}", f"--data={self.site.folder / str(node)}"]
-            command += [f"--{listener}={address(listener, node)}" for listener in PORTS]
-            command += [f"--set={setting}" for setting in self.settings]
-            if len(self.ids) > 1:
-                seeds = ",".join(address("peer", seed) for seed in self.ids)
-                command += [f"--seeds={seeds}", f"--bootstrap-expect={len(self.ids)}"]
-            self.site.spawn(command, stdout=sys.stderr, stderr=sys.stderr)
-        if not wait_until(lambda: all(map(self.is_ready, self.ids))):
-            raise Failed("the nodes did not become ready")
-
-    def is_ready(self, node: int) -> bool:
-        if self.site.processes[node - 1].poll() is not None:
-            raise Failed(f"node {node} has stopped")
-        connection = HTTPConnection(address("admin", node), timeout=TIMEOUT)
-        try:
-            connection.request("GET", "/readyz")
-            return connection.getresponse().status == 200
-        except OSError:
-            return False
-        finally:
-            connection.close()
+        for process in self.processes.values():
+            process.start()
+        self.await_ready()
 
     def kill(self) -> None:
-        for process in self.site.processes:
+        for process in self.processes.values():
             process.kill()
-            process.wait()
-        self.site.processes.clear()
 
     def used_bytes(self) -> int:
-        return allocated_bytes(self.site.folder)
+        return allocated_bytes(self.hosts.directory)
 
     def data_bytes(self) -> Counter[str]:
         """The bytes in the value log, the blob files and the tables, by extension."""
         sizes: Counter[str] = Counter()
-        for extension, size in files(self.site.folder):
+        for extension, size in files(self.hosts.directory):
             if extension in (".values", ".blob", ".sst"):
                 sizes[extension] += size
         return sizes
@@ -110,11 +86,5 @@ class Nodes:
 
 @contextmanager
 def running(binary: Path, parent: Path, count: int, *settings: str) -> Iterator[Nodes]:
-    nodes = Nodes(Site(parent / "cluster"), binary, range(1, count + 1), list(settings))
-    nodes.site.folder.mkdir()
-    try:
-        nodes.start()
-        yield nodes
-    finally:
-        nodes.kill()
-        nodes.site.close()
+    with TemporaryDirectory(dir=parent) as directory, scope():
+        yield Nodes(binary, Path(directory), count, *settings)

@@ -4,7 +4,6 @@ and 20 GB of disk space. docs/internals/benchmarks.md describes the method."""
 import argparse
 import json
 import os
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
@@ -16,6 +15,9 @@ sys.path.append(str(Path(__file__).resolve().parent.parent / "peers"))
 import programs
 import tables
 from measurements import NEED_BASELINE, SCENARIOS, Figure, Trial
+from nodes import TIMEOUT
+from testbed import CACHE, REPOSITORY, run, session
+from testbed.network import isolate, run_isolated
 
 SCENARIO_TIMEOUT = 2 * 3600
 
@@ -27,6 +29,8 @@ class Suite:
     name: str
     description: str
     scenarios: dict[str, Callable[[Trial], Iterator[Figure]]]
+    # Of each wait and command.
+    timeout_s: int
 
 
 def parse_options(suite: Suite) -> argparse.Namespace:
@@ -38,7 +42,7 @@ def parse_options(suite: Suite) -> argparse.Namespace:
     parser.add_argument("--scenarios", nargs="*", choices=suite.scenarios, default=list(suite.scenarios),
                         help="default: all")
     parser.add_argument("--scale", type=float, default=1, help="a factor up to 1 for the amounts of data")
-    parser.add_argument("--results", type=Path, default=programs.CACHE / f"bench-{suite.name}/results.jsonl",
+    parser.add_argument("--results", type=Path, default=CACHE / f"bench-{suite.name}/results.jsonl",
                         help="the file to which results are appended; the logs and the data use the same directory")
     parser.add_argument("--write", action="store_true", help="rewrite the table of benchmarks.md from that file")
     # The data directory of a process that runs one scenario inside its namespaces.
@@ -54,8 +58,7 @@ def verdict(figure: Figure) -> str:
 
 
 def measure(suite: Suite, scenario: str, options: argparse.Namespace) -> bool:
-    assert os.getpid() == 1, "a scenario needs namespaces of its own"
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    isolate()
     version = f"{programs.output(options.binary, '--version')} (commit {programs.commit()})"
     if scenario in NEED_BASELINE:
         version += f" against {programs.output(options.against, '--version')}"
@@ -81,12 +84,12 @@ def passes(scenario: str, options: argparse.Namespace) -> bool:
     directory = options.results.resolve().parent
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=directory) as work, open(directory / f"{scenario}.log", "w") as log:
-        command = ["timeout", "--foreground", "--signal=KILL", str(SCENARIO_TIMEOUT),
-                   "unshare", "--mount-proc", "--net", "--pid", "--kill-child",
-                   sys.executable, "-B", *sys.argv, f"--scenarios={scenario}", f"--work={work}"]
+        script = [*sys.argv, f"--scenarios={scenario}", f"--work={work}"]
         if options.against:
-            command.append(f"--against={options.against}")
-        status = subprocess.call(command, env=os.environ | {"FLOTILLA_CONTEXTS": f"{work}/contexts.toml"}, stderr=log)
+            script.append(f"--against={options.against}")
+        status = run_isolated(script, options.binary, work, SCENARIO_TIMEOUT, stderr=log)
+        for file in sorted(Path(work).glob("*.log")):
+            print(f"== {file.name}", file.read_text(errors="replace"), sep="\n", file=log)
     if status != 0:
         print(f"  FAILED: see {log.name}", flush=True)
     return status == 0
@@ -116,7 +119,8 @@ def write_page(suite: Suite, file: Path) -> None:
 def main(suite: Suite) -> int:
     options = parse_options(suite)
     if options.work:
-        return 0 if measure(suite, options.scenarios[0], options) else 1
+        with session(suite.timeout_s, is_verbose=False):
+            return 0 if measure(suite, options.scenarios[0], options) else 1
     if options.scenarios and os.geteuid() != 0:
         sys.exit("The benchmark creates namespaces, so it must run as root.")
 
@@ -124,7 +128,7 @@ def main(suite: Suite) -> int:
     if "memory" in options.scenarios:
         programs.go("publish")
     if NEED_BASELINE.intersection(options.scenarios) and not options.against:
-        options.against = subprocess.check_output([programs.ROOT / "deploy/old-binary", "--release"], text=True).strip()
+        options.against = run(REPOSITORY / "deploy/old-binary", "--release")
 
     outcomes = [passes(scenario, options) for scenario in options.scenarios]
     if options.write:
@@ -134,4 +138,4 @@ def main(suite: Suite) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(Suite("disk", __doc__, SCENARIOS)))
+    sys.exit(main(Suite("disk", __doc__, SCENARIOS, TIMEOUT)))

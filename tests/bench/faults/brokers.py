@@ -2,17 +2,18 @@
 
 import json
 import os
-import re
-import subprocess
 import time
 from abc import ABC, abstractmethod
-from pathlib import Path
 from typing import Any
 
 import programs
 import systems
-from common import BINARY, WORK, add_host, get, run, succeeds, until, version
+from testbed import BINARY, WORK, Hosts, Process, Servers, get, request_json, run, succeeds, until
+from testbed.network import add_host
+from testbed.replicated import start_nats, start_rabbit
 from workload import PASSWORD, USER, Amqp, Connection, JetStream, Kafka, Redis
+
+EPMD_PORT = 4369
 
 
 class Cluster(ABC):
@@ -27,16 +28,11 @@ class Cluster(ABC):
         self.hosts: dict[int, str] = {node: add_host(node) for node in self.racks}
         self.faulty = [node for node, rack in self.racks.items() if rack == "a"]
         self.last = len(racks)
-        self.processes: dict[int, subprocess.Popen] = {}
-
-    def spawn(self, node: int, *command: str | Path, **environment: str) -> subprocess.Popen:
-        with open(WORK / f"node{node}.log", "ab") as log:
-            return subprocess.Popen(["ip", "netns", "exec", self.hosts[node], *command], env=os.environ | environment,
-                                    stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=WORK)
+        self.site = Hosts(WORK, list(self.hosts.values()))
+        self.processes: dict[int, Process] = {}
 
     def count_logged(self, pattern: str, nodes: list[int] | None = None) -> int:
-        logs = [(WORK / f"node{node}.log").read_text(errors="replace") for node in nodes or self.hosts]
-        return len(re.findall(pattern, "".join(logs)))
+        return sum(len(self.processes[node].find(pattern)) for node in nodes or self.hosts)
 
     @abstractmethod
     def start(self) -> None:
@@ -62,18 +58,15 @@ class Flotilla(Cluster):
     peer_port = 9740
 
     def start(self) -> None:
-        self.version = f"Flotilla {version()} (commit {programs.commit()})"
+        self.version = f"Flotilla {run(BINARY, '--version').split()[1]} (commit {programs.commit()})"
         ports = {protocol.name.lower(): protocol.port for protocol in self.protocols}
         ports |= {"admin": 9640, "peer": self.peer_port}
-        seeds = ",".join(f"{self.hosts[node]}:{self.peer_port}" for node in (1, 2, 3))
-        for node, host in self.hosts.items():
-            settings = [f"listeners.{name}={host}:{port}" for name, port in ports.items()]
-            settings += ["insecure=true", "cluster.secret=the secret of this benchmark", f"rack={self.racks[node]}",
-                         f"amqp.users={USER}:{PASSWORD}"]
-            self.processes[node] = self.spawn(
-                node, BINARY, "server", f"--node-id={node}", f"--data={WORK}/{node}", f"--seeds={seeds}",
-                f"--bootstrap-expect={3 if node <= 3 else 1}", *(f"--set={setting}" for setting in settings))
-        until(lambda: all(get(f"http://{host}:9640/readyz") for host in self.hosts.values()), "all nodes are ready")
+        settings = ["insecure=true", "cluster.secret=the secret of this benchmark", f"amqp.users={USER}:{PASSWORD}"]
+        servers = Servers(self.site, *(f"--set={setting}" for setting in settings), ports=ports, env=os.environ)
+        for node, rack in self.racks.items():
+            servers.add(node, f"--set=rack={rack}")
+        servers.await_ready()
+        self.processes = servers.processes
 
         first = self.hosts[1]
         run(BINARY, "topic", "create", Kafka.log, "--partitions=1", "-b", f"{first}:{Kafka.port}")
@@ -114,25 +107,18 @@ class Rabbit(Cluster):
     def start(self) -> None:
         package = systems.Rabbit()
         self.version = package.version()
-        names = {node: f"bench@{host}" for node, host in self.hosts.items()}
-        shared = package.configure(WORK, list(names.values()), epmd_port=4369)
-        with open(shared["RABBITMQ_CONFIG_FILE"], "a") as config:
-            config.write(f"default_user = {USER}\ndefault_pass = {PASSWORD}\n")
         # Erlang's busy waiting would take CPU time from the other nodes.
-        shared |= {"ERL_AFLAGS": "-start_epmd false +sbwt none +sbwtdcpu none +sbwtdio none", "RABBITMQ_LOGS": "-"}
-
-        server = package.prefix() / "lib/rabbitmq/sbin/rabbitmq-server"
-        for node, host in self.hosts.items():
-            own = package.node_environment(names[node]) | shared
-            self.spawn(node, package.prefix() / "bin/epmd", **own)
-            self.processes[node] = self.spawn(node, server, "-noinput", "+B", "i", **own)
-        until(lambda: self.count_logged("Server startup complete") == len(self.hosts), "all nodes have started")
+        env = {"ERL_AFLAGS": "-start_epmd false +sbwt none +sbwtdcpu none +sbwtdio none", "RABBITMQ_LOGS": "-"}
+        servers = start_rabbit(self.site, package.prefix(), Amqp.port, self.peer_port, EPMD_PORT,
+                               f"default_user = {USER}", f"default_pass = {PASSWORD}", env=env)
+        self.processes = dict(enumerate(servers, 1))
+        until("all nodes have started", lambda: self.count_logged("Server startup complete") == len(self.hosts))
 
         # RabbitMQ does not place replicas by rack, so only a replica on every node ensures a surviving majority.
         Amqp([self.hosts[1]], "setup").declare(replicas=len(self.hosts))
         following = f"queue '{Amqp.log}'.* detected a new leader"
-        until(lambda: all(self.count_logged(following, [node]) for node in self.hosts if node != 1),
-              "all nodes have a replica")
+        until("all nodes have a replica",
+              lambda: all(self.count_logged(following, [node]) for node in self.hosts if node != 1))
 
     def place_leaders(self) -> bool:
         # The first leader of a queue is the node on which the queue was declared.
@@ -149,21 +135,13 @@ class Nats(Cluster):
     def start(self) -> None:
         server = os.environ["NATS_SERVER"]
         self.version = f"NATS {run(server, '--version').split()[1]}"
-        routes = ", ".join(f"nats://{host}:{self.peer_port}" for host in self.hosts.values())
-        for node, host in self.hosts.items():
-            config = WORK / f"{node}.conf"
-            config.write_text(f"""server_name: n{node}
-                server_tags: ["rack:{self.racks[node]}"]
-                listen: "{host}:{JetStream.port}"
-                http: "{host}:8222"
-                jetstream {{ store_dir: "{WORK}/{node}", sync_interval: always, unique_tag: "rack:" }}
-                cluster {{ name: bench, listen: "{host}:{self.peer_port}", routes: [{routes}] }}""")
-            self.processes[node] = self.spawn(node, server, "-c", config)
-        until(lambda: all(get(f"http://{host}:8222/healthz") for host in self.hosts.values()), "all nodes are ready")
+        servers = start_nats(self.site, server, JetStream.port, self.peer_port, 8222, "".join(self.racks.values()))
+        self.processes = dict(enumerate(servers, 1))
+        until("all nodes are ready", lambda: all(get(f"http://{host}:8222/healthz") for host in self.hosts.values()))
         JetStream([self.hosts[1]], "setup").declare()
 
     def leader(self) -> int | None:
-        state = json.loads(get(f"http://{self.hosts[self.last]}:8222/jsz?streams=true"))
+        state = request_json(f"http://{self.hosts[self.last]}:8222/jsz?streams=true", timeout_s=30)
         streams = [stream for account in state["account_details"] for stream in account.get("stream_detail", [])]
         name = streams[0]["cluster"].get("leader") if streams else None
         return int(name.removeprefix("n")) if name else None

@@ -7,21 +7,14 @@ import threading
 import time
 
 from brokers import Cluster
-from common import BINARY, WORK, run
-
-
-def drop(cluster: Cluster, sender: int, receiver: int, condition: str = "") -> None:
-    """Drops packets on arrival, so that the sender gets no error."""
-    rules = f"""add table ip faults
-        add chain ip faults input {{ type filter hook input priority 0; }}
-        add rule ip faults input ip saddr {cluster.hosts[sender]} {condition} drop\n"""
-    run("ip", "netns", "exec", cluster.hosts[receiver], "nft", "-f", "-", input=rules)
+from testbed import BINARY, WORK, run
+from testbed.network import drop
 
 
 def cut(cluster: Cluster, node: int, peers: list[int], condition: str = "") -> None:
     for peer in peers:
-        drop(cluster, node, peer, condition)
-        drop(cluster, peer, node, condition)
+        drop(cluster.hosts[node], cluster.hosts[peer], condition)
+        drop(cluster.hosts[peer], cluster.hosts[node], condition)
 
 
 def delay_syncs(process: subprocess.Popen, seconds: int) -> subprocess.Popen:
@@ -42,7 +35,7 @@ def starve(process: subprocess.Popen) -> None:
 def overload(cluster: Cluster, seconds: int) -> list[subprocess.Popen]:
     """Producers write at full speed, while busy loops compete with the nodes for every core."""
     bootstrap = ",".join(f"{host}:9092" for host in cluster.hosts.values())
-    producers = [BINARY, "bench", "produce", "-b", bootstrap, f"--seconds={seconds + 60}", "--clients=16",
+    producers = [str(BINARY), "bench", "produce", "-b", bootstrap, f"--seconds={seconds + 60}", "--clients=16",
                  "--partitions=24", "--record-size=100B", "--batch=100B", "--config=retention.bytes=8000000"]
     busy_loops = [["sh", "-c", "while :; do :; done"]] * (2 * len(os.sched_getaffinity(0)))
     return [subprocess.Popen(command) for command in [producers, *busy_loops]]
@@ -50,21 +43,21 @@ def overload(cluster: Cluster, seconds: int) -> list[subprocess.Popen]:
 
 def apply(scenario: str, cluster: Cluster, seconds: int) -> list[subprocess.Popen]:
     """Returns the processes that must keep running for the fault to last."""
-    leader = cluster.processes[1]
+    leader = cluster.processes[1].child
     match scenario:
         case "kill":
             leader.kill()
         case "silent-death" | "lost-rack":
             for node in cluster.faulty:
                 run("ip", "link", "set", f"port{node}", "nomaster")
-                cluster.processes[node].kill()
+                cluster.processes[node].child.kill()
         case "cut-link":
             cut(cluster, 1, [2])
         case "isolation" | "haproxy":
             cut(cluster, 1, [2, 3])
         case "blocked-port":
             for peer in (2, 3):
-                drop(cluster, peer, 1, f"tcp dport {cluster.peer_port}")
+                drop(cluster.hosts[peer], cluster.hosts[1], f"tcp dport {cluster.peer_port}")
         case "wrong-mtu":
             cut(cluster, 1, [2, 3], "meta length > 1400")
         case "hung-disk":

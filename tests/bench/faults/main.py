@@ -4,20 +4,23 @@ Needs root, to create namespaces. docs/internals/benchmarks.md describes the met
 import argparse
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-SHARED_MODULES = [str(HERE.parent / "peers"), str(HERE.parents[1] / "e2e/deploy")]
-sys.path += SHARED_MODULES
+PEERS = str(HERE.parent / "peers")
+sys.path.append(PEERS)
+# For the trials.
+os.environ["PYTHONPATH"] += os.pathsep + PEERS
 
 import programs
 import report
 import systems
 from scenarios import CLUSTER_WIDE, FAULT_SECONDS, FAULTS, HAPROXY, SYSTEMS
+from testbed import CACHE
+from testbed.network import run_isolated
 
 # The time that a trial may take in addition to its measurement.
 SETUP_TIMEOUT = 600
@@ -31,7 +34,7 @@ def parse_options() -> argparse.Namespace:
                         help="default: all except packet-loss and overload")
     parser.add_argument("--seconds", type=int, default=600, help="the duration of packet-loss and overload")
     parser.add_argument("--jobs", type=int, default=1, help="the number of clusters that run at the same time")
-    parser.add_argument("--results", type=Path, default=programs.CACHE / "bench-faults/results.jsonl",
+    parser.add_argument("--results", type=Path, default=CACHE / "bench-faults/results.jsonl",
                         help="the file to which results are appended; the logs are kept in the same directory")
     parser.add_argument("--write", action="store_true", help="rewrite the tables of benchmarks.md from that file")
     return parser.parse_args()
@@ -41,17 +44,14 @@ def passes(system: str, scenario: str, options: argparse.Namespace) -> bool:
     seconds = options.seconds if scenario in CLUSTER_WIDE else FAULT_SECONDS
     logs = options.results.resolve().parent / f"{system}-{scenario}"
     logs.mkdir(parents=True, exist_ok=True)
-    command = ["timeout", "--foreground", "--signal=KILL", str(seconds + SETUP_TIMEOUT),
-               "unshare", "--mount-proc", "--pid", "--kill-child",
-               sys.executable, "-B", "-u", str(HERE / "trial.py"), system, scenario, str(seconds)]
+    script = [str(HERE / "trial.py"), system, scenario, str(seconds)]
 
     with tempfile.TemporaryDirectory(dir=logs) as work, open(logs / "trial.log", "w") as output:
-        environment = {"PYTHONPATH": os.pathsep.join(SHARED_MODULES), "FLOTILLA_BIN": str(options.binary.resolve()),
-                       "FLOTILLA_WORK": work, "FLOTILLA_CONTEXTS": f"{work}/contexts.toml"}
-        trial = subprocess.run(command, env=os.environ | environment, stdout=output, stderr=output)
+        status = run_isolated(script, options.binary, work, seconds + SETUP_TIMEOUT, stdout=output, stderr=output)
         for log in Path(work).glob("*.log"):
-            shutil.copy(log, logs)
-        if trial.returncode != 0:
+            # Without its serial number, so that the log replaces that of an earlier trial.
+            shutil.copy(log, logs / log.name.split("-", 1)[-1])
+        if status != 0:
             print(f"{SYSTEMS[system]}, {scenario}\n  FAILED: the trial did not finish; see {output.name}", flush=True)
             return False
         line = Path(work, "result.json").read_text()

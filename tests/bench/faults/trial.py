@@ -16,11 +16,13 @@ from itertools import pairwise
 import faults
 import tables
 from brokers import Cluster, Flotilla, Nats, Rabbit
-from common import BINARY, BRIDGE, REPOSITORY, WORK, isolate, run, until
 from scenarios import CLIENT_TIMEOUT, CLUSTER_WIDE, FAULT_LOGGED, FAULTS, HAPROXY, REMEDIES_LOGGED, Result, Stall
+from testbed import BINARY, REPOSITORY, WORK, run, session, until
+from testbed.network import BRIDGE, isolate
 from workload import Amqp, Client, Kafka
 
 CLUSTERS: dict[str, type[Cluster]] = {"flotilla": Flotilla, "rabbitmq": Rabbit, "nats": Nats}
+WAIT_TIMEOUT = 180
 # The read back ends after this many seconds without progress.
 READ_BACK_TIMEOUT = 90
 
@@ -41,7 +43,7 @@ def start_clients(cluster: Cluster, is_proxied: bool) -> list[Client]:
         # A Kafka client connects to the leader, wherever it starts.
         nodes = [1] if protocol is Kafka else [1, cluster.last - 1, cluster.last]
         clients += [Client(protocol, role, node, hosts) for role in ("consumer", "producer") for node in nodes]
-    until(lambda: all(len(client.progress) >= 5 for client in clients), "all clients make progress")
+    until("all clients make progress", lambda: all(len(client.progress) >= 5 for client in clients))
     return clients
 
 
@@ -92,9 +94,9 @@ def check_health(cluster: Cluster, result: Result) -> None:
 def measure(cluster: Cluster, clients: list[Client], result: Result, seconds: int) -> None:
     has_faulty_node = result.scenario not in CLUSTER_WIDE
     if has_faulty_node:
-        until(cluster.place_leaders, "rack a has the leaders")
+        until("rack a has the leaders", cluster.place_leaders)
         placed = time.monotonic()
-        until(lambda: all(client.progress[-5] > placed for client in clients), "all clients have found the leaders")
+        until("all clients have found the leaders", lambda: all(client.progress[-5] > placed for client in clients))
         assert not cluster.has_failed_over(), "the leaders moved before the fault"
     terms = cluster.terms()
 
@@ -115,7 +117,7 @@ def measure(cluster: Cluster, clients: list[Client], result: Result, seconds: in
     check_health(cluster, result)
 
     if has_faulty_node:
-        cluster.processes[1].kill()
+        cluster.processes[1].child.kill()
     for process in processes:
         process.kill()
 
@@ -138,6 +140,7 @@ def main(system: str, scenario: str, seconds: int) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], int(sys.argv[3]))
-    # The client libraries would wait for their pending requests.
-    os._exit(0)
+    with session(WAIT_TIMEOUT):
+        main(sys.argv[1], sys.argv[2], int(sys.argv[3]))
+        # The client libraries would wait for their pending requests.
+        os._exit(0)

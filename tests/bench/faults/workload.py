@@ -17,10 +17,10 @@ import confluent_kafka
 import nats
 import pika
 import redis
-from common import until
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from scenarios import CLIENT_TIMEOUT
+from testbed import until
 
 USER = PASSWORD = "bench"
 # The random part of a message, which does not fit into one packet even if it is compressed.
@@ -183,7 +183,7 @@ class JetStream(Connection):
             except nats.errors.Error:
                 return False
 
-        until(is_created, "the stream is created")
+        until("the stream is created", is_created)
 
     def is_lost(self, error: Exception) -> bool:
         return not self.client.is_connected

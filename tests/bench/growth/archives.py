@@ -1,6 +1,5 @@
 """The case of an archive in a folder. Its size is the stored megabytes, which neither a point's time nor the node's memory may follow."""
 
-import json
 import statistics
 import tempfile
 import threading
@@ -8,13 +7,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import randbytes
-from typing import Any
-from urllib.request import Request
 
 from confluent_kafka import Producer
 
-from backups import MEMORY_GROWTH_MAX, NODE_NOISE_MIB, PARTITIONS, fill, memory_mib
-from cluster import HTTP, PATIENCE, Cluster, Cost, started, until
+from backups import MEMORY_GROWTH_MAX, NODE_NOISE_MIB, PARTITIONS, fill
+from cluster import PATIENCE, Cluster, Cost, started
+from testbed import memory_mib, until
 from topics import create
 
 GIBIBYTE_MEGABYTES = 1_080
@@ -34,20 +32,14 @@ def started_with_place(binary: str, first_port: int, nodes: int, doors: tuple[st
             yield cluster
 
 
-def ask(cluster: Cluster, path: str, body: bytes | None = None) -> Any:
-    request = Request(cluster.nodes[0]["admin"] + path, body, {"Content-Type": "application/json"})
-    with HTTP.open(request, timeout=PATIENCE) as response:
-        return json.load(response)
-
-
 def stored_bytes(cluster: Cluster) -> int:
-    return sum(file.stat().st_size for file in Path(ask(cluster, "/v1/archive")["place"]).rglob("*"))
+    return sum(file.stat().st_size for file in Path(cluster.ask("archive")["place"]).rglob("*"))
 
 
 def make_point(cluster: Cluster) -> None:
     """`flotilla archive now` looks only ten times a second, which is too coarse to time a point."""
-    ticket = ask(cluster, "/v1/archive/points", b"{}")
-    until("the point is stored", lambda: ask(cluster, "/v1/archive")["rounds"]["ended"] >= ticket["round"], period=0.005)
+    ticket = cluster.ask("archive/points", {})
+    until("the point is stored", lambda: cluster.ask("archive")["rounds"]["ended"] >= ticket["round"], interval_s=0.005)
 
 
 @contextmanager
@@ -83,8 +75,8 @@ def points(cluster: Cluster, megabytes: int) -> None:
     fill(cluster, megabytes)
     until("the node has stored the topic", cluster.is_idle)
     with memory_rise(cluster, "whole, +MiB"):
-        cluster.command("archive", "on", "--every", "1h")
-        cluster.command("archive", "now")
+        cluster.cli("archive", "on", "--every", "1h")
+        cluster.cli("archive", "now")
         until("the first point is read back", cluster.is_idle)
 
     producer = Producer({"bootstrap.servers": cluster.kafka, "enable.idempotence": True})

@@ -1,6 +1,5 @@
 """The case of a backup under load. Its size is in megabytes, and its time may grow with that size but its memory may not."""
 
-import re
 import subprocess
 import tempfile
 import threading
@@ -13,6 +12,7 @@ from random import randbytes
 from confluent_kafka import Producer
 
 from cluster import PATIENCE, Cluster, Cost
+from testbed import memory_mib
 from topics import create
 
 PARTITIONS = 6
@@ -55,12 +55,6 @@ def load(cluster: Cluster) -> Iterator[None]:
         writer.join()
     if producer.flush(PATIENCE):
         raise TimeoutError("the load was not acknowledged")
-
-
-def memory_mib(pid: int) -> float:
-    """Without the pages of files; 0 for a process that has ended."""
-    found = re.search(r"RssAnon:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    return int(found[1]) / 1024 if found else 0
 
 
 def backup(cluster: Cluster, megabytes: int) -> None:

@@ -1,23 +1,22 @@
 """A `flotilla dev --ephemeral` for one case at one size: its clients, and the processor time of its nodes."""
 
-import base64
-import json
-import subprocess
+import os
 import time
-import urllib.error
-import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 import pika
 from pika.adapters.blocking_connection import BlockingChannel
+from testbed import DevCluster, request_json, session
 
 PATIENCE = 600
 # Deeper trees and colder caches stay below this.
 GROWTH_MAX = 2.5
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+# Larger caches would still be filling during a measurement, which would look like growth.
+SETTINGS = ("limits.tail_cache_bytes=64MiB", "storage.block_cache_bytes=32MiB", "runtime.workers=2",
+            "limits.partitions_max=20000")
 
 
 @dataclass(order=True)
@@ -30,19 +29,12 @@ class Cost:
     growth_max: float = GROWTH_MAX
 
 
-def until(what: str, holds: Callable[[], bool], period: float = 0.2) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not holds():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {PATIENCE} s until {what}")
-        time.sleep(period)
-
-
-@dataclass
-class Cluster:
-    binary: str
-    nodes: list[dict[str, Any]]
-    costs: dict[str, Cost] = field(default_factory=dict)
+class Cluster(DevCluster):
+    def __init__(self, binary: str, first_port: int, nodes: int, doors: tuple[str, ...], settings: list[str]) -> None:
+        listeners = ["kafka", "amqp", "admin", "peer", *doors]
+        ports = {name: first_port + 5 * place for place, name in enumerate(listeners)}
+        super().__init__(nodes, "--ephemeral", settings=settings, ports=ports, binary=binary, env=os.environ)
+        self.costs: dict[str, Cost] = {}
 
     @property
     def kafka(self) -> str:
@@ -54,28 +46,15 @@ class Cluster:
 
     def api(self, path: str, body: object = None) -> Any:
         """A GET of the management API, or a POST of `body`."""
-        headers = {"Authorization": "Basic " + base64.b64encode(b"guest:guest").decode(), "Content-Type": "application/json"}
-        data = None if body is None else json.dumps(body).encode()
-        with HTTP.open(urllib.request.Request(f"{self.nodes[0]['admin']}/api/{path}", data, headers), timeout=PATIENCE) as response:
-            return json.loads(response.read() or "null")
+        return request_json(f"{self.nodes[0]['admin']}/api/{path}", body, login="guest:guest")
 
-    def command(self, *words: str) -> None:
-        addresses = {"FLOTILLA_BOOTSTRAP": self.kafka, "FLOTILLA_ADMIN": self.nodes[0]["admin"]}
-        subprocess.run([self.binary, *words], env=addresses, stdout=subprocess.DEVNULL, check=True, timeout=PATIENCE)
-
-    def is_ready(self) -> bool:
-        try:
-            for node in self.nodes:
-                HTTP.open(f"{node['admin']}/readyz", timeout=PATIENCE).close()
-        except urllib.error.HTTPError as error:
-            if error.code != 503:
-                raise
-            return False
-        return True
+    def ask(self, path: str, body: object = None) -> Any:
+        """A GET of the admin API, or a POST of `body`."""
+        return request_json(f"{self.nodes[0]['admin']}/v1/{path}", body)
 
     def settle(self) -> None:
         """Waits until new partitions have leaders and have had time to fall asleep."""
-        until("all nodes are ready", self.is_ready)
+        self.await_ready(interval_s=0.2)
         time.sleep(3)
 
     def processor(self) -> float:
@@ -99,19 +78,5 @@ class Cluster:
 
 @contextmanager
 def started(binary: str, first_port: int, nodes: int, doors: tuple[str, ...] = (), settings: tuple[str, ...] = ()) -> Iterator[Cluster]:
-    listeners = ["kafka", "amqp", "admin", "peer", *doors]
-    ports = [f"--{name}-port={first_port + 5 * place}" for place, name in enumerate(listeners)]
-    command = [binary, "dev", "--ephemeral", "--plain", f"--nodes={nodes}", "--set=limits.partitions_max=20000", *ports]
-    # Larger caches would still be filling during a measurement, which would look like growth.
-    command += ["--set=limits.tail_cache_bytes=64MiB", "--set=storage.block_cache_bytes=32MiB", "--set=runtime.workers=2"]
-    command += [f"--set={setting}" for setting in settings]
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
-        try:
-            assert process.stdout
-            event = json.loads(process.stdout.readline() or "{}")
-            if event.get("event") != "ready":
-                raise RuntimeError(f"the cluster did not start: {event}")
-            yield Cluster(binary, event["nodes"])
-        finally:
-            process.terminate()
-            process.communicate()
+    with session(PATIENCE, is_verbose=False):
+        yield Cluster(binary, first_port, nodes, doors, [*SETTINGS, *settings])

@@ -11,8 +11,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from nats.js.api import AckPolicy, ConsumerConfig, RetentionPolicy
 
 import streams
-from cluster import PATIENCE, Cluster, until
+from cluster import PATIENCE, Cluster
 from subjects import blocking, connect, expect, pages, watch
+from testbed import until
 
 ROUNDS = 400
 GROWTH_MAX = 2
@@ -80,12 +81,11 @@ def redis(cluster: Cluster, size: int) -> None:
     client = streams.connect(cluster)
     for key in [streams.KEY, "quiet"]:
         client.xgroup_create(key, "workers", "0", mkstream=True)
-    host, port = cluster.nodes[0]["redis"].rsplit(":", 1)
     with ExitStack() as blocked:
         for number in range(size):
             of_group = f"XREADGROUP GROUP workers w{number} BLOCK 0 STREAMS quiet >"
             command = of_group if number % 2 else "XREAD BLOCK 0 STREAMS quiet $"
-            blocked.enter_context(socket.create_connection((host, int(port)))).sendall(f"{command}\r\n".encode())
+            blocked.enter_context(socket.create_connection(cluster.address("redis"))).sendall(f"{command}\r\n".encode())
         until("the group has its consumers", lambda: len(client.xinfo_consumers("quiet", "workers")) == size // 2)
         time.sleep(SETTLE_DELAY)
         with cluster.measure("message", ROUNDS, GROWTH_MAX):
@@ -143,12 +143,12 @@ def shares(cluster: Cluster, size: int) -> None:
     until("each group has read a record", have_all_read)
     for member in others:
         member.close()
-    until("the worker has no backlog", lambda: not accepts(worker, SETTLE_DELAY), 0)
+    until("the worker has no backlog", lambda: not accepts(worker, SETTLE_DELAY), interval_s=0)
 
     with cluster.measure("message", ROUNDS, GROWTH_MAX):
         for _ in range(ROUNDS):
             produce()
-            until("the record arrives", lambda: accepts(worker, SETTLE_DELAY), 0)
+            until("the record arrives", lambda: accepts(worker, SETTLE_DELAY), interval_s=0)
     worker.close()
 
 

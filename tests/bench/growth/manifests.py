@@ -58,6 +58,6 @@ def apply(cluster: Cluster, size: int) -> None:
 
         for operation in ["new, wall", "again, wall"]:
             started = time.monotonic()
-            cluster.command("apply", str(directory / "all.toml"), "--token-file", str(directory / "token"))
+            cluster.cli("apply", str(directory / "all.toml"), "--token-file", str(directory / "token"))
             wall_ms = 1000 * (time.monotonic() - started) / size
             cluster.costs[operation] = Cost(wall_ms, wall_ms, GROWTH_MAX)

@@ -5,7 +5,8 @@ import argparse
 import threading
 import time
 
-from cluster import Cluster, started, until
+from cluster import Cluster, started
+from testbed import until
 
 WORKERS = 20
 KEYS = 1_000

@@ -69,15 +69,15 @@ def main() -> int:
         for _ in range(TURNS):
             off.append(figures_of("without", latencies_ms(producer, options.every)))
 
-            cluster.command("archive", "on", "--every", f"{options.every}s")
-            cluster.command("archive", "now")
+            cluster.cli("archive", "on", "--every", f"{options.every}s")
+            cluster.cli("archive", "now")
             before = stored_bytes(cluster)
             # The next point falls into the middle of the turn.
             latencies_ms(producer, options.every // 2)
             on.append(figures_of("with", latencies_ms(producer, options.every)))
             if stored_bytes(cluster) == before:
                 raise RuntimeError("no point was stored during the turn")
-            cluster.command("archive", "off")
+            cluster.cli("archive", "off")
 
     # One stall of the machine decides the p99 of a turn, so the median turn counts.
     rise = statistics.median(turn.p99 for turn in on) / statistics.median(turn.p99 for turn in off)

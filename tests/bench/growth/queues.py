@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from cluster import Cluster, until
+from cluster import Cluster
+from testbed import until
 
 Row = dict[str, Any]
 # Operations that are measured beside what a case has made.

@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import Producer, ShareConsumer
 
-from cluster import PATIENCE, Cluster, Cost, until
+from cluster import PATIENCE, Cluster, Cost
+from testbed import until
 
 PARTITIONS = 3
 JOBS = 120
@@ -16,8 +17,8 @@ TIME_MAX = 0.75
 
 
 def workers(cluster: Cluster, count: int) -> None:
-    cluster.command("topic", "create", "jobs", f"--partitions={PARTITIONS}")
-    cluster.command("group", "alter", "workers", "--set=share.auto.offset.reset=earliest", "--set=share.heartbeat.interval.ms=500")
+    cluster.cli("topic", "create", "jobs", f"--partitions={PARTITIONS}")
+    cluster.cli("group", "alter", "workers", "--set=share.auto.offset.reset=earliest", "--set=share.heartbeat.interval.ms=500")
     config = {"bootstrap.servers": cluster.kafka, "log_level": 0}
     # A worker receives whole batches, so each job gets its own.
     producer = Producer(config | {"batch.num.messages": 1, "enable.idempotence": True})
@@ -55,7 +56,7 @@ def workers(cluster: Cluster, count: int) -> None:
             cluster.settle()
             began = time.monotonic()
             produce([str(job) for job in range(JOBS)])
-            until("the jobs are finished", lambda: len(done) == JOBS or has_failed(), 0.02)
+            until("the jobs are finished", lambda: len(done) == JOBS or has_failed(), interval_s=0.02)
             seconds = time.monotonic() - began
         finally:
             stop.set()

@@ -1,12 +1,12 @@
 """The case of Redis' strings: keys that expire leave neither memory nor disk behind, though an older key stays."""
 
-import json
 import time
 from random import randbytes
 
-from backups import MEMORY_GROWTH_MAX, memory_mib
-from cluster import HTTP, PATIENCE, Cluster, Cost
+from backups import MEMORY_GROWTH_MAX
+from cluster import Cluster, Cost
 from streams import PAGE, connect
+from testbed import memory_mib
 
 VALUE_BYTES = 100
 # Longer than two checks of retention.
@@ -18,8 +18,7 @@ NODE_NOISE_MIB = 256
 
 
 def log_mib(cluster: Cluster) -> float:
-    with HTTP.open(f"{cluster.nodes[0]['admin']}/v1/partitions", timeout=PATIENCE) as response:
-        [log] = (row for row in json.load(response) if row["topic"] == "redis:strings")
+    [log] = (row for row in cluster.ask("partitions") if row["topic"] == "redis:strings")
     return log["bytes"] / 2**20
 
 

@@ -6,7 +6,8 @@ from collections.abc import Callable, Coroutine
 import nats
 from nats.js.api import AckPolicy, ConsumerConfig, DeliverPolicy
 
-from cluster import PATIENCE, Cluster, until
+from cluster import PATIENCE, Cluster
+from testbed import until
 
 # Operations that are measured beside what a case has made.
 ROUNDS = 200

@@ -6,7 +6,8 @@ import struct
 from confluent_kafka import OFFSET_END, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from cluster import PATIENCE, Cluster, until
+from cluster import PATIENCE, Cluster
+from testbed import until
 
 OFFSET_COMMIT, FIND_COORDINATOR, CONSUMER_GROUP_HEARTBEAT = 8, 10, 68
 
@@ -23,8 +24,7 @@ class Coordinator:
     """A connection to the only node, once it coordinates groups."""
 
     def __init__(self, cluster: Cluster) -> None:
-        host, port = cluster.kafka.rsplit(":", 1)
-        self.stream = socket.create_connection((host, int(port)), PATIENCE).makefile("rwb")
+        self.stream = socket.create_connection(cluster.address("kafka"), PATIENCE).makefile("rwb")
         until("groups have a coordinator", lambda: self.ask(FIND_COORDINATOR, 0, [string("g")])[0][:2] == b"\0\0")
         cluster.settle()
 
@@ -70,7 +70,7 @@ def one_group(cluster: Cluster, size: int) -> None:
     described = groups[:50]
     with cluster.measure("describe", len(described)):
         for group in described:
-            cluster.command("group", "describe", group)
+            cluster.cli("group", "describe", group)
 
 
 def members(cluster: Cluster, size: int) -> None:

@@ -8,9 +8,10 @@ import struct
 import time
 from contextlib import ExitStack, closing
 
-from backups import MEMORY_GROWTH_MAX, memory_mib
-from cluster import HTTP, PATIENCE, Cluster, Cost
+from backups import MEMORY_GROWTH_MAX
+from cluster import PATIENCE, Cluster, Cost
 from confluent_kafka import Producer
+from testbed import get, memory_mib
 
 TOPIC = "checkpoints"
 # A connection's requests run one at a time, so only many connections can share an fsync.
@@ -117,8 +118,7 @@ def commit(producer: Producer) -> None:
 
 
 def check_gauges(cluster: Cluster) -> None:
-    with HTTP.open(f"{cluster.nodes[0]['admin']}/metrics", timeout=PATIENCE) as response:
-        metrics = response.read().decode()
+    metrics = get(f"{cluster.nodes[0]['admin']}/metrics", PATIENCE)
     for limit in ["transactional_ids", "producers"]:
         gauges = dict(re.findall(rf'flotilla_limit_(used|max){{limit="{limit}"}} (\d+)', metrics))
         # The ids of one proposal are admitted together.
@@ -127,7 +127,7 @@ def check_gauges(cluster: Cluster) -> None:
 
 
 def short_lived_ids(cluster: Cluster, size: int) -> None:
-    cluster.command("topic", "create", TOPIC)
+    cluster.cli("topic", "create", TOPIC)
     idle = Producer({"bootstrap.servers": cluster.kafka, "transactional.id": "billing-1"})
     idle.init_transactions(PATIENCE)
     commit(idle)

@@ -12,6 +12,7 @@ import time
 import clients
 import programs
 from clients import Cluster, Report, joined
+from testbed import REPOSITORY
 from watch import Failed
 
 RATE = 100
@@ -21,7 +22,7 @@ FLOOD_BYTES = 16_384
 FLOOD_WINDOW = 1024
 # The same number on each node, since a quota counts by node.
 PARTITIONS = 6
-NEIGHBOUR = [programs.ROOT / "tests" / "clients" / "run", "--python", programs.HERE / "neighbour.py"]
+NEIGHBOUR = [REPOSITORY / "tests" / "clients" / "run", "--python", programs.HERE / "neighbour.py"]
 
 
 def quiet(cluster: Cluster, seconds: int) -> Report:

@@ -9,7 +9,7 @@ import chart
 import tables
 from headline_plan import CASES, FLOTILLA, HEADLINES, NETWORKS, TARGETS, WORKLOADS, Case, Target
 from headline_results import Results, Spread
-from programs import ROOT
+from testbed import REPOSITORY
 
 NOT_MEASURED = "not measured"
 CHART = (
@@ -119,9 +119,9 @@ def write(results: Results) -> None:
         pairs = [both(name, network) for network in NETWORKS]
         bars = [chart.Bar(results.ratio(*cases), results.figure(cases[0], "records_per_s").median) for cases in pairs]
         rows.append(chart.Row(workload.peer, workload.title, bars))
-    (ROOT / "docs/start/headlines.svg").write_text(chart.draw(list(NETWORKS.values()), rows), encoding="utf-8")
+    (REPOSITORY / "docs/start/headlines.svg").write_text(chart.draw(list(NETWORKS.values()), rows), encoding="utf-8")
 
     footer = tables.bullets(conditions(results))
     tables.replace("headlines", full(results))
-    tables.replace("headlines", CHART + footer, ROOT / "README.md")
-    tables.replace("headlines", summary(results) + footer, ROOT / "docs/start/performance.md")
+    tables.replace("headlines", CHART + footer, REPOSITORY / "README.md")
+    tables.replace("headlines", summary(results) + footer, REPOSITORY / "docs/start/performance.md")

@@ -10,12 +10,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from testbed import CACHE, REPOSITORY
+
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
-USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-CACHE = Path(os.environ.get("FLOTILLA_CACHE") or USER_CACHE / "flotilla")
 BUILT = CACHE / "peers"
-TARGET = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
+TARGET = os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")
 FLOTILLA = os.environ.get("FLOTILLA_BINARY") or f"{TARGET}/release/flotilla"
 NATS_TOOL_VERSION = "0.5.1"
 
@@ -69,12 +68,6 @@ def lapin() -> Path:
     return BUILT / "lapin" / "release" / "publish-lapin"
 
 
-def delay() -> Path:
-    BUILT.mkdir(parents=True, exist_ok=True)
-    output("cc", "-O2", "-Wall", "-o", BUILT / "delay", HERE / "delay.c")
-    return BUILT / "delay"
-
-
 @functools.cache
 def body_files(size: int) -> list[str]:
     """Files of random bytes for PerfTest. Together they far exceed the 64 KiB in which LZ4 finds repetitions."""
@@ -95,7 +88,7 @@ def use_kafka(version: str) -> None:
 
 @functools.cache
 def kafka_jars() -> Path:
-    return Path(output(ROOT / "tests" / "clients" / "peer" / "lib"))
+    return Path(output(REPOSITORY / "tests" / "clients" / "peer" / "lib"))
 
 
 @functools.cache
@@ -133,6 +126,6 @@ def version_in_name(folder: Path, name: str) -> str:
 def commit() -> str:
     """The commit of the measured executable."""
     try:
-        return os.environ.get("FLOTILLA_COMMIT") or output("git", "rev-parse", "--short", "HEAD", folder=ROOT)
+        return os.environ.get("FLOTILLA_COMMIT") or output("git", "rev-parse", "--short", "HEAD", folder=REPOSITORY)
     except Missing:
         return "unknown"

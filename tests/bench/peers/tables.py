@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from clients import Report
-from programs import ROOT
+from testbed import REPOSITORY
 
-PAGE = ROOT / "docs/internals/benchmarks.md"
+PAGE = REPOSITORY / "docs/internals/benchmarks.md"
 END = "<!-- end -->"
 # The full figures: key of the report, heading, decimal places.
 FIGURES = [("mb_per_s", "MB/s", 1), ("records_per_s", "records/s", 0), ("p50_ms", "p50 ms", 2), ("p99_ms", "p99 ms", 1),

@@ -5,18 +5,18 @@ import os
 import secrets
 import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import programs
-from cluster import HTTP, PATIENCE, until
-from systems import Site
+from testbed import CACHE, Process, get, scope, until
 
+PATIENCE = 600
 PORT = 21100
 PREFIX = "archive/prod"
 REGION = "us-east-1"
@@ -25,7 +25,7 @@ SECRET_KEY = secrets.token_hex(20)
 
 
 def tool(name: str) -> str:
-    found = shutil.which(name, path=f"{programs.CACHE}/tools/bin:{os.environ['PATH']}")
+    found = shutil.which(name, path=f"{CACHE}/tools/bin:{os.environ['PATH']}")
     if not found:
         raise programs.Missing(f"{name} is not installed; `deploy/bootstrap restore` installs it with micromamba")
     return found
@@ -51,26 +51,17 @@ class Bucket:
                       for path in objects if ".partial" not in path.name)
 
 
-def is_ready() -> bool:
-    with suppress(OSError), HTTP.open(f"http://127.0.0.1:{PORT}/minio/health/cluster", timeout=PATIENCE):
-        return True
-    return False
-
-
 @contextmanager
 def empty_bucket(work: Path) -> Iterator[Bucket]:
-    site = Site(work / "minio")
-    data = site.folder / "data"
-    (data / PREFIX).parent.mkdir(parents=True)
-    environment = dict.fromkeys(["MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER"], "off")
-    environment |= {"HOME": str(site.folder), "MINIO_ROOT_USER": KEY_ID, "MINIO_ROOT_PASSWORD": SECRET_KEY}
-    try:
-        site.spawn([tool("minio"), "server", "--quiet", f"--address=127.0.0.1:{PORT}", data], env=environment,
-                   stdout=sys.stderr, stderr=sys.stderr)
-        until("MinIO is ready", is_ready)
+    with TemporaryDirectory(dir=work) as home, scope():
+        data = Path(home, "data")
+        (data / PREFIX).parent.mkdir(parents=True)
+        variables = [f"{name}=off" for name in ("MINIO_UPDATE", "MINIO_CALLHOME_ENABLE", "MINIO_BROWSER")]
+        variables += [f"HOME={home}", f"MINIO_ROOT_USER={KEY_ID}", f"MINIO_ROOT_PASSWORD={SECRET_KEY}"]
+        server = [tool("minio"), "server", "--quiet", f"--address=127.0.0.1:{PORT}", data]
+        Process("minio", ["env", "--ignore-environment", *variables, *server])
+        until("MinIO is ready", lambda: get(f"http://127.0.0.1:{PORT}/minio/health/cluster") is not None)
         yield Bucket(data / PREFIX)
-    finally:
-        site.close()
 
 
 def archive_settings(work: Path, endpoint: str) -> dict[str, str]:

@@ -7,7 +7,6 @@ from random import randbytes
 import nats
 import pika
 import redis
-from cluster import Cluster
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from loads import CLIENT, Entries, noise
@@ -46,7 +45,7 @@ class Records(Entries):
         return self.count_lost(dict(enumerate(self.acknowledged)), starts)
 
 
-def write_messages(cluster: Cluster, records: Records) -> None:
+def write_messages(records: Records) -> None:
     """Adds messages through AMQP, Redis and NATS, and advances a consumer of each of the four protocols."""
     consumer = Consumer(CLIENT | {"group.id": "workers"})
     offsets = [TopicPartition(str(topic), 0, end) for topic, end in enumerate(records.acknowledged)]
@@ -54,14 +53,14 @@ def write_messages(cluster: Cluster, records: Records) -> None:
     consumer.close()
 
     bodies = [randbytes(1000) for _ in range(MESSAGES)]
-    write_amqp(cluster, bodies)
+    write_amqp(bodies)
     write_redis(bodies)
     asyncio.run(write_nats(bodies))
 
 
-def read_all(cluster: Cluster) -> dict[str, object]:
+def read_all() -> dict[str, object]:
     """What the clients of each protocol see, except for the values of Kafka's records."""
-    return {"Kafka": read_kafka(), "AMQP": read_amqp(cluster), "Redis": read_redis(), "NATS": asyncio.run(read_nats())}
+    return {"Kafka": read_kafka(), "AMQP": read_amqp(), "Redis": read_redis(), "NATS": asyncio.run(read_nats())}
 
 
 def read_kafka() -> list[dict[str, int]]:
@@ -75,8 +74,12 @@ def read_kafka() -> list[dict[str, int]]:
     return offsets
 
 
-def write_amqp(cluster: Cluster, bodies: list[bytes]) -> None:
-    channel = cluster.channel()
+def amqp_channel() -> pika.adapters.blocking_connection.BlockingChannel:
+    return pika.BlockingConnection(pika.URLParameters(f"amqp://{address('amqp')}/%2F?heartbeat=0")).channel()
+
+
+def write_amqp(bodies: list[bytes]) -> None:
+    channel = amqp_channel()
     channel.confirm_delivery()
     channel.queue_declare("jobs", durable=True)
     for body in bodies:
@@ -86,8 +89,8 @@ def write_amqp(cluster: Cluster, bodies: list[bytes]) -> None:
     channel.connection.close()
 
 
-def read_amqp(cluster: Cluster) -> list[bytes]:
-    channel = cluster.channel()
+def read_amqp() -> list[bytes]:
+    channel = amqp_channel()
     bodies: list[bytes] = list(iter(lambda: channel.basic_get("jobs")[2], None))
     channel.connection.close()
     assert bodies, "the queue is empty"

@@ -14,24 +14,23 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-sys.path += [str(Path(__file__).resolve().parent.parent / name) for name in ("disk", "growth", "peers")]
+sys.path += [str(Path(__file__).resolve().parent.parent / name) for name in ("disk", "peers")]
 
 import contents
-from archives import ask
-from backups import MEMORY_GROWTH_MAX, memory_mib
-from bucket import PORT, PREFIX, Bucket, archive_settings, empty_bucket, rclone_seconds
-from cluster import Cluster, until
+from bucket import PATIENCE, PORT, PREFIX, Bucket, archive_settings, empty_bucket, rclone_seconds
 from measurements import GB, MB, MIB, Figure, Trial, at_least, at_most
 from nodes import Nodes, address, allocated_bytes, running
 from proxy import Proxy
 from run import Suite, main
-from systems import Site
+from testbed import memory_mib, request, scope, until
 from watch import Failed
 
 DATA_BYTES = 4 * GB
 WRITE_BYTES_PER_SECOND = 5 * MB
 INTERVAL_SECONDS = 10
 OUTAGE_SECONDS = 30
+# The allocator keeps some freed pieces for a while.
+MEMORY_GROWTH_MAX = 1.5
 # A run stops at this size, which keeps the benchmark below 25 GB.
 DISK_BYTES_MAX = 24 * GB
 # Larger caches would not be full in the small run, which would look like growth.
@@ -60,11 +59,6 @@ def repeating(period: float, action: Callable[[], Sample]) -> Iterator[list[Samp
         repeated.result()
 
 
-def clients_of(nodes: Nodes) -> Cluster:
-    node = {"kafka": address("kafka"), "amqp": address("amqp"), "admin": f"http://{address('admin')}"}
-    return Cluster(str(nodes.binary), [node])
-
-
 class Drill:
     """Archives a node of one size, deletes the node, and restores it from the bucket."""
 
@@ -82,17 +76,16 @@ class Drill:
         settings = [f"archive.{name}={value}" for name, value in (self.settings | {"to": f"s3://{PREFIX}"}).items()]
         with empty_bucket(self.work) as bucket:
             with running(self.binary, self.work, 1, *SETTINGS, *settings) as nodes:
-                cluster = clients_of(nodes)
                 records = contents.Records(self.data_bytes)
-                contents.write_messages(cluster, records)
+                contents.write_messages(records)
                 yield from self.archive_under_load(nodes, bucket, records)
 
                 # These changes are only in incremental recovery points.
-                contents.write_messages(cluster, records)
+                contents.write_messages(records)
                 records.stop_retention()
-                cluster.command("archive", "now")
-                cluster.command("archive", "off")
-                original = contents.read_all(cluster)
+                nodes.cli("archive", "now")
+                nodes.cli("archive", "off")
+                original = contents.read_all()
                 original_bytes = nodes.used_bytes()
 
             yield self.fetch()
@@ -109,20 +102,19 @@ class Drill:
         yield from self.compare_contents(original, records)
 
     def archive_under_load(self, nodes: Nodes, bucket: Bucket, records: contents.Records) -> Iterator[Figure]:
-        cluster = clients_of(nodes)
         write_bytes = contents.TOPICS * contents.RECORD_BYTES
         os.sync()
         began = time.monotonic()
         with (repeating(write_bytes / WRITE_BYTES_PER_SECOND, lambda: records.write(records.topics)) as writes,
               repeating(0.05, lambda: memory_mib(nodes.pids[0])) as memory):
-            cluster.command("archive", "on", f"--every={INTERVAL_SECONDS}s")
+            nodes.cli("archive", "on", f"--every={INTERVAL_SECONDS}s")
             until("the first full backup is stored", lambda: bool(bucket.points()))
             self.bytes_per_second["Upload"] = allocated_bytes(bucket.directory) / (time.monotonic() - began)
 
             # The first recovery point is as old as its upload took, and has no earlier generation to cover that time.
             until("the second recovery point is stored", lambda: len(bucket.points()) > 1)
             with repeating(0.25, lambda: self.point_age(bucket)) as ages:
-                yield self.renew_during_outage(cluster, bucket)
+                yield self.renew_during_outage(bucket)
                 # If recovery points stop after the switch, this is enough time to miss the target.
                 time.sleep(3 * INTERVAL_SECONDS + 1)
 
@@ -135,10 +127,10 @@ class Drill:
         newest = bucket.points()[-1].time
         return time.time() - newest - self.proxy.seconds_down_since(newest)
 
-    def renew_during_outage(self, cluster: Cluster, bucket: Bucket) -> Figure:
+    def renew_during_outage(self, bucket: Bucket) -> Figure:
         old = bucket.generations()
         began = time.monotonic()
-        ask(cluster, "/v1/archive/generations", b"{}")
+        request(f"http://{address('admin')}/v1/archive/generations", {})
         until("a third of the new full backup is stored",
               lambda: sum(map(allocated_bytes, bucket.generations() - old)) > self.data_bytes / 3)
         self.proxy.start_outage(OUTAGE_SECONDS)
@@ -191,21 +183,19 @@ class Drill:
         yield at_most("Restored data directory at its largest", max(sizes) / GB, limit / GB, "{:.2f} GB")
 
     def compare_contents(self, original: dict[str, object], records: contents.Records) -> Iterator[Figure]:
-        site = Site(self.work / "restored")
-        (site.folder / "node-1").rename(site.folder / "1")
-        nodes = Nodes(site, self.binary, range(1, 2), SETTINGS)
+        directory = self.work / "restored"
+        (directory / "node-1").rename(directory / "1")
         began = time.monotonic()
-        try:
-            nodes.start()
+        with scope():
+            Nodes(self.binary, directory, 1, *SETTINGS)
             yield Figure("Startup of the restored node", f"{time.monotonic() - began:.1f} s")
-            restored = contents.read_all(clients_of(nodes))
+            restored = contents.read_all()
             different = [protocol for protocol in original if restored[protocol] != original[protocol]]
             for protocol in different:
                 print(f"{protocol} had {original[protocol]}, and has {restored[protocol]}", file=sys.stderr)
             yield Figure("Protocols with different contents", ", ".join(different) or "none", "none", not different)
             yield at_most("Missing or changed Kafka records", records.count_changed(), 0, "{:.0f}")
-        finally:
-            site.close()
+        shutil.rmtree(directory)
 
 
 def check_disk(work: Path) -> None:
@@ -230,4 +220,4 @@ def recovery(trial: Trial) -> Iterator[Figure]:
 
 
 if __name__ == "__main__":
-    sys.exit(main(Suite("restore", __doc__, {"recovery": recovery})))
+    sys.exit(main(Suite("restore", __doc__, {"recovery": recovery}, PATIENCE)))

@@ -3,22 +3,18 @@ as it takes. Timers and the order of wake-ups move the total by more than rules 
 itself too. Needs valgrind."""
 
 import argparse
-import json
+import os
 import re
-import subprocess
-import tempfile
-import time
-import urllib.request
-from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
+from testbed import WORK, Hosts, Servers, output, request, session
 
 USERS = 1_000
 RULES = 10_000
 ROUNDS = 2_000
+TIMEOUT_S = 600
 TOKEN = PASSWORD = "only-for-this-measurement"
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Cost(NamedTuple):
@@ -26,37 +22,26 @@ class Cost(NamedTuple):
     access: float
 
 
-class Node:
-    def __init__(self, binary: str, folder: Path, port: int) -> None:
-        self.folder = folder
-        self.kafka, self.admin, peer = (f"127.0.0.1:{port + step}" for step in range(3))
-        callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={folder}/count"]
-        listeners = [f"--kafka={self.kafka}", f"--admin={self.admin}", f"--peer={peer}", "--amqp="]
-        settings = [f"--data={folder}/data", f"--set=admin.token={TOKEN}", "--set=log.level=error"]
-        self.process = subprocess.Popen([*callgrind, binary, "server", *listeners, *settings])
+class Node(Servers):
+    def __init__(self, binary: str, port: int) -> None:
+        ports = {"kafka": port, "admin": port + 1, "peer": port + 2}
+        super().__init__(Hosts(WORK, count=1), "--amqp=", f"--set=admin.token={TOKEN}", "--set=log.level=error",
+                         ports=ports, binary=binary, env=os.environ)
+        callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no"]
+        self.add(1, wrapper=[*callgrind, f"--callgrind-out-file={WORK}/count"])
+        self.await_ready(interval_s=0.5)
 
     def ask(self, path: str, body: object = None) -> None:
-        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
-        data = None if body is None else json.dumps(body).encode()
-        HTTP.open(urllib.request.Request(f"http://{self.admin}{path}", data, headers)).close()
-
-    def wait(self) -> None:
-        while self.process.poll() is None:
-            try:
-                return self.ask("/readyz")
-            except OSError:
-                time.sleep(0.5)
-        raise RuntimeError("the node has ended")
+        request(self.nodes[0]["admin"] + path, body, token=TOKEN)
 
     def callgrind(self, option: str) -> None:
-        subprocess.run(["callgrind_control", option, str(self.process.pid)], check=True, capture_output=True)
+        output("callgrind_control", option, self.processes[1].child.pid)
 
     def cost(self) -> Cost:
         """Of one round since the count was set to zero. A request enters `access` by two functions."""
         self.callgrind("--dump")
-        dump = max(self.folder.glob("count.*"), key=lambda path: int(path.suffix[1:]))
-        annotate = ["callgrind_annotate", "--inclusive=yes", "--threshold=100", str(dump)]
-        table = subprocess.run(annotate, check=True, capture_output=True, text=True).stdout.replace(",", "")
+        dump = max(WORK.glob("count.*"), key=lambda path: int(path.suffix[1:]))
+        table = output("callgrind_annotate", "--inclusive=yes", "--threshold=100", dump).replace(",", "")
 
         def count(name: str) -> float:
             return int(re.findall(rf"^ *(\d+) .*{name}( |$)", table, re.MULTILINE)[0][0]) / ROUNDS
@@ -80,7 +65,7 @@ def close(node: Node) -> None:
 
 def cost(node: Node, login: dict[str, str]) -> Cost:
     """Of one record of 100 bytes, written alone and fetched by a waiting consumer."""
-    common = {"bootstrap.servers": node.kafka, "log_level": 3} | login
+    common = {"bootstrap.servers": node.bootstrap, "log_level": 3} | login
     producer = Producer(common | {"linger.ms": 0})
     consumer = Consumer(common | {"group.id": "unused", "enable.auto.commit": False, "fetch.wait.max.ms": 10_000})
     consumer.assign([TopicPartition("orders", 0, OFFSET_END)])
@@ -107,17 +92,12 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=19600, help="first of 3 free ports (%(default)s)")
     options = parser.parse_args()
     login = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "user0", "sasl.password": PASSWORD}
-    with tempfile.TemporaryDirectory() as folder:
-        node = Node(options.binary, Path(folder), options.port)
-        try:
-            node.wait()
-            node.ask("/v1/topics", {"name": "orders", "partitions": 1})
-            while_open = cost(node, {})
-            close(node)
-            while_closed = cost(node, login | {"security.protocol": "SASL_PLAINTEXT"})
-        finally:
-            node.process.terminate()
-            node.process.wait()
+    with session(TIMEOUT_S, is_verbose=False):
+        node = Node(options.binary, options.port)
+        node.ask("/v1/topics", {"name": "orders", "partitions": 1})
+        while_open = cost(node, {})
+        close(node)
+        while_closed = cost(node, login | {"security.protocol": "SASL_PLAINTEXT"})
     for mode, (total, access) in [("open", while_open), ("closed", while_closed)]:
         print(f"{mode}: {total:,.0f} instructions, {access:,.0f} of them in access")
     print(f"rules add {(while_closed.access - while_open.access) / while_open.total:.1%}")
