@@ -8,14 +8,12 @@ import json
 import os
 import re
 import shutil
-import ssl
 import subprocess
 import sys
 import tempfile
-import time
-import urllib.request
-from base64 import b64encode
 from pathlib import Path
+
+from testbed import request, until
 
 USER, PASSWORD, CA = (os.environ[f"FLOTILLA_{name}"] for name in ("USER", "PASSWORD", "CA"))
 # What the examples for Kafka, AMQP, Redis and NATS write to.
@@ -31,9 +29,8 @@ LANGUAGES = {
 
 
 def get(path: str) -> str:
-    login = {"Authorization": "Basic " + b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
-    request = urllib.request.Request(f"https://{os.environ['FLOTILLA_ADMIN']}{path}", headers=login)
-    return urllib.request.urlopen(request, context=ssl.create_default_context(cafile=CA), timeout=60).read().decode()
+    url = f"https://{os.environ['FLOTILLA_ADMIN']}{path}"
+    return request(url, login=f"{USER}:{PASSWORD}", ca=CA, timeout_s=60)
 
 
 def examples(language: str) -> list[str]:
@@ -64,10 +61,7 @@ def check(language: str, directory: Path) -> None:
             subprocess.run(setup.split(), cwd=directory, check=True)
         subprocess.run(command, cwd=directory, check=True, timeout=300)
         # Not every example waits for an acknowledgement.
-        deadline = time.monotonic() + 60
-        while records(topic) == before:
-            assert time.monotonic() < deadline, f"{language} did not write to {topic}"
-            time.sleep(0.1)
+        until(f"{language} writes to {topic}", lambda: records(topic) != before, timeout_s=60, interval_s=0.1)
         print(f"ok {language} {topic}", flush=True)
 
 

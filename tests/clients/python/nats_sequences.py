@@ -9,15 +9,15 @@ import os
 import random
 import re
 import socket
-import subprocess
 import sys
-import tempfile
 import time
 import uuid
 from collections import Counter, namedtuple
 from contextlib import closing, contextmanager
 from fnmatch import fnmatchcase
 from pathlib import Path
+
+from testbed import WORK, Process, free_ports, session
 
 STEPS = 60
 # Seconds for which the results may differ after a step, since both servers deliver in the background.
@@ -541,16 +541,11 @@ def show(title, steps, found):
 
 @contextmanager
 def nats_server(program):
-    with tempfile.TemporaryDirectory() as folder:
-        options = ["--addr", "127.0.0.1", "--port", "-1", "--jetstream", "--store_dir", folder, "--ports_file_dir", folder]
-        with subprocess.Popen([program, *options, "--log", f"{folder}/log"]) as server:
-            try:
-                while not (ports := "".join(file.read_text() for file in Path(folder).glob("*.ports"))):
-                    assert server.poll() is None, "nats-server has ended"
-                    time.sleep(0.05)
-                yield json.loads(ports)["nats"][0].removeprefix("nats://")
-            finally:
-                server.terminate()
+    with session(is_verbose=False):
+        port = free_ports()
+        options = ["--addr", "127.0.0.1", "--port", port, "--jetstream", "--store_dir", WORK]
+        Process("nats", [program, *options]).await_output("Server is ready")
+        yield f"127.0.0.1:{port}"
 
 
 def main():

@@ -3,9 +3,7 @@
 Needs what redis_doors.py needs, and FLOTILLA_ADMIN.
 """
 
-import json
 import os
-import urllib.request
 
 import redis
 from confluent_kafka import Producer
@@ -14,13 +12,13 @@ from confluent_kafka.admin import NewTopic
 from plan import Report, eventually, expect
 from redis_doors import ADMIN, KAFKA, REDIS, configure
 from redis_py import PATIENCE_S, Entry, entries, ids, unique
+from testbed import request_json
 
 SEGMENT_BYTES = 1 << 20
 COUNT = 300
 BODY_BYTES = 10_000
 # Of so many records, the first is kept.
 STRIDE = 50
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def body(number: int) -> str:
@@ -34,8 +32,8 @@ def await_rewrite(topic: str) -> None:
         # `segment.bytes` holds from the next retention check on, and only a later entry ends the segment.
         REDIS.xgroup_create(topic, "passing", "$")
         REDIS.xgroup_destroy(topic, "passing")
-        with HTTP.open(f"{os.environ['FLOTILLA_ADMIN']}/v1/partitions", timeout=PATIENCE_S) as response:
-            [replica] = [row for row in json.load(response) if row["topic"] == topic]
+        rows = request_json(f"{os.environ['FLOTILLA_ADMIN']}/v1/partitions", timeout_s=PATIENCE_S)
+        [replica] = [row for row in rows if row["topic"] == topic]
         return replica["high_watermark"] >= COUNT and replica["bytes"] < COUNT * BODY_BYTES / 2
 
     eventually("a small log", is_small, True, PATIENCE_S)

@@ -6,16 +6,14 @@ Needs FLOTILLA_REDIS. The arguments are the nodes' admin addresses, in the order
 """
 
 import itertools
-import json
 import sys
 import threading
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from plan import eventually, expect
 from redis_py import PATIENCE_S, Client, connect, unique
+from testbed import request_json
 
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 SEEN, HELD, BRIEF = unique("seen"), unique("held"), unique("brief")
 BATCH = 20
 
@@ -23,8 +21,8 @@ stop = threading.Event()
 
 
 def leads(admin: str) -> bool:
-    with HTTP.open(f"{admin}/v1/partitions", timeout=PATIENCE_S) as response:
-        return any((row["topic"], row["role"]) == ("redis:strings", "leader") for row in json.load(response))
+    rows = request_json(f"{admin}/v1/partitions", timeout_s=PATIENCE_S)
+    return any((row["topic"], row["role"]) == ("redis:strings", "leader") for row in rows)
 
 
 def deduplicate(client: Client, name: str, wins: list[bool]) -> None:

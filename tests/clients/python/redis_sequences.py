@@ -8,9 +8,7 @@ With FLOTILLA_PEER=1, FLOTILLA_REDIS is a second Redis, which shows that no repl
 import os
 import shlex
 import socket
-import subprocess
 import sys
-import tempfile
 import time
 from collections import namedtuple
 from contextlib import closing, contextmanager, suppress
@@ -18,6 +16,7 @@ from itertools import groupby
 from pathlib import Path
 
 from redis_steps import BRIEF_MS, CONNECTIONS, GROUPS, STREAMS, STRINGS, draw
+from testbed import WORK, Process, session
 
 IS_PEER = "FLOTILLA_PEER" in os.environ
 # Seconds in which a published message must arrive, and a key must go whose time is over.
@@ -326,17 +325,10 @@ def show(failure):
 
 @contextmanager
 def redis_server(program):
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder, "socket")
-        options = ["--port", "0", "--unixsocket", path, "--dir", folder, "--save", "", "--logfile", "log"]
-        with subprocess.Popen([program, *options]) as server:
-            try:
-                while not (path.exists() and "Ready to accept" in Path(folder, "log").read_text()):
-                    assert server.poll() is None, "redis-server has ended"
-                    time.sleep(0.05)
-                yield str(path)
-            finally:
-                server.terminate()
+    with session(is_verbose=False):
+        path = WORK / "socket"
+        Process("redis", [program, "--port", 0, "--unixsocket", path, "--save", ""]).await_output("Ready to accept")
+        yield str(path)
 
 
 def undocumented():

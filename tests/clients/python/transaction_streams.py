@@ -5,9 +5,7 @@ A transaction's end is answered before its marker is applied, so what follows fr
 """
 
 import asyncio
-import json
 import os
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from typing import Any
@@ -22,16 +20,13 @@ import pika_client
 from plan import Mismatch, Report, eventually, expect
 from redis_doors import ADMIN, KAFKA, REDIS
 from redis_py import PATIENCE_S, connect, entries, ids, refused, unique
+from testbed import request_json
 
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 INVALID_RECORD = 87
 
 
 def http(path: str, body: object = None) -> Any:
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(os.environ["FLOTILLA_ADMIN"] + path, data, {"Content-Type": "application/json"})
-    with HTTP.open(request, timeout=PATIENCE_S) as response:
-        return json.load(response)
+    return request_json(os.environ["FLOTILLA_ADMIN"] + path, body, timeout_s=PATIENCE_S)
 
 
 class Writer:

@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pika
 import yaml
-from common import BINARY, DEPLOY, WORK, get, isolate, run, until
+from common import DEPLOY, TIMEOUT_S
 from confluent_kafka import Consumer, Producer, TopicPartition
+from testbed import WORK, Hosts, Process, Servers, get, request_json, run, session, until
+from testbed.network import isolate
 
 RULES = DEPLOY / "alerts.yml"
 CASES = Path(__file__).with_name("alerts.yml")
@@ -30,41 +32,29 @@ def rules() -> None:
     subprocess.run(["promtool", "test", "rules", CASES], check=True)
 
 
-class Node:
-    """A server with a disk of its own, whose size can change."""
+class Cluster(Servers):
+    """Each node has a disk of its own, whose size can change."""
 
-    def __init__(self, number: int, *flags: str) -> None:
-        self.data, self.admin = WORK / f"node{number}", f"127.0.0.1:{9639 + number}"
-        run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=4g", "disk", self.data)
-        ports = {"kafka": 9091, "amqp": 5671, "admin": 9639, "peer": 9739}
-        listeners = [f"--{name}=127.0.0.1:{port + number}" for name, port in ports.items()]
-        self.command = [BINARY, "server", f"--data={self.data}", "--set=log.level=error", *listeners, *flags]
-        self.start()
+    def __init__(self, name: str, count: int) -> None:
+        super().__init__(Hosts(WORK / name, count=count), "--set=log.level=error")
+        for node in self.hosts.nodes:
+            run("mount", "--mkdir", "-t", "tmpfs", "-o", "size=4g", "disk", self.hosts.data(node))
 
-    def start(self) -> None:
-        self.process = subprocess.Popen(self.command)
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def resize_disk(self, size: str) -> None:
-        run("mount", "-o", f"remount,size={size}", self.data)
-
-    def flotilla(self, *words: str) -> str:
-        return run(BINARY, *words, env={"FLOTILLA_ADMIN": self.admin, "FLOTILLA_CONTEXTS": str(WORK / "contexts")})
+    def resize_disk(self, node: int, size: str) -> None:
+        run("mount", "-o", f"remount,size={size}", self.hosts.data(node))
 
 
-def start_prometheus(nodes: list[Node]) -> None:
+def start_prometheus(nodes: list[dict]) -> None:
     """Runs the shipped rules with short waits. All nodes are in one job, which is not named flotilla."""
     (WORK / "alerts.yml").write_text(re.sub(r"for: [1-9]\w+", "for: 3s", RULES.read_text()))
-    scrape = {"job_name": "pods", "static_configs": [{"targets": [node.admin for node in nodes]}]}
+    targets = [node["admin"].removeprefix("http://") for node in nodes]
+    scrape = {"job_name": "pods", "static_configs": [{"targets": targets}]}
     periods = {"scrape_interval": "2s", "evaluation_interval": "2s"}
     (WORK / "prometheus.yml").write_text(yaml.dump({"global": periods, "rule_files": ["alerts.yml"], "scrape_configs": [scrape]}))
     flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=series", f"--web.listen-address={PROMETHEUS}", "--log.level=warn"]
-    subprocess.Popen(["prometheus", *flags], cwd=WORK)
+    Process("prometheus", ["prometheus", *flags])
     known = f"http://{PROMETHEUS}/api/v1/query?query=flotilla:node"
-    until(lambda: (get(known) or "").count("cluster_id") == len(nodes), "Prometheus knows every node's cluster")
+    until("Prometheus knows every node's cluster", lambda: (get(known) or "").count("cluster_id") == len(nodes))
 
 
 def firing() -> set[tuple[str, str | None]]:
@@ -80,47 +70,48 @@ def firing() -> set[tuple[str, str | None]]:
     return found
 
 
-def leave_a_group_stuck() -> None:
+def leave_a_group_stuck(cluster: Cluster) -> None:
     """The group's next record is an hour old."""
-    producer = Producer({"bootstrap.servers": "127.0.0.1:9092"})
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
     producer.produce("triple", b"old", partition=0, timestamp=int(time.time() - 3600) * 1000)
     assert producer.flush(60) == 0
-    consumer = Consumer({"bootstrap.servers": "127.0.0.1:9092", "group.id": "stuck"})
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "stuck"})
     consumer.commit(offsets=[TopicPartition("triple", 0, 0)], asynchronous=False)
     consumer.close()
 
 
-def let_messages_die() -> None:
-    with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1")) as connection:
+def let_messages_die(cluster: Cluster) -> None:
+    with pika.BlockingConnection(pika.ConnectionParameters(*cluster.address("amqp"))) as connection:
         channel = connection.channel()
         channel.queue_declare("dead", durable=True)
         arguments = {"x-message-ttl": 1, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
         channel.queue_declare("jobs", durable=True, arguments=arguments)
         counter = f"http://{PROMETHEUS}/api/v1/query?query=flotilla_queue_dead_total"
-        until(lambda: '"jobs"' in get(counter), "Prometheus has the queue's counter")
+        until("Prometheus has the queue's counter", lambda: '"jobs"' in get(counter))
         for _ in range(2000):
             channel.basic_publish("", "jobs", b"late")
 
 
 def live() -> None:
     isolate()
-    founding = ["--seeds=127.0.0.1:9740,127.0.0.1:9741,127.0.0.1:9742", "--bootstrap-expect=3"]
     (WORK / "archive").mkdir()
-    first, second = (Node(number, f"--node-id={number}", *founding) for number in (1, 2))
-    third = Node(3, "--node-id=3", *founding, f"--set=archive.to={WORK / 'archive'}")  # The only archiver.
-    nodes = [first, second, third]
-    bystander = Node(4)  # A second cluster, in which nothing ever fires.
-    for node in (*nodes, bystander):
-        until(lambda: get(f"http://{node.admin}/readyz"), f"{node.admin} is ready")
-    first.flotilla("topic", "create", "triple", "--partitions", "3", "--replication", "3")
-    first.flotilla("archive", "on", "--every", "10s")
-    cluster = json.loads(get(f"http://{first.admin}/v1/cluster"))["cluster_id"]
-    start_prometheus([*nodes, bystander])
+    cluster = Cluster("cluster", 3)
+    cluster.add(1)
+    cluster.add(2)
+    cluster.add(3, f"--set=archive.to={WORK / 'archive'}")  # The only archiver.
+    _, second, third = cluster.processes.values()
+    bystander = Cluster("bystander", 1)  # A second cluster, in which nothing ever fires.
+    bystander.add_all()
+    cluster.await_ready()
+    cluster.cli("topic", "create", "triple", "--partitions", "3", "--replication", "3")
+    cluster.cli("archive", "on", "--every", "10s")
+    cluster_id = request_json(f"{cluster.nodes[0]['admin']}/v1/cluster")["cluster_id"]
+    start_prometheus(cluster.nodes + bystander.nodes)
 
     def expect(state: str, *names: str, maybe: tuple[str, ...] = ()) -> None:
-        wanted, allowed = ({(name, cluster) for name in some} for some in (names, names + maybe))
+        wanted, allowed = ({(name, cluster_id) for name in some} for some in (names, names + maybe))
         try:
-            until(lambda: wanted <= firing() <= allowed, f"{state} fires {names}")
+            until(f"{state} fires {names}", lambda: wanted <= firing() <= allowed)
         finally:
             print(f"{state}: {sorted(firing(), key=str)}", flush=True)
 
@@ -131,19 +122,20 @@ def live() -> None:
     second.start()
     third.start()
     expect("a cluster that is back")
-    first.flotilla("archive", "off")
+    cluster.cli("archive", "off")
 
-    third.resize_disk("250m")
+    cluster.resize_disk(3, "250m")
     expect("a full disk", "DiskLow", "DiskFull")
-    third.resize_disk("4g")
+    cluster.resize_disk(3, "4g")
     expect("a disk with space")
 
-    leave_a_group_stuck()
+    leave_a_group_stuck(cluster)
     expect("a stuck group", "GroupLagSeconds", "GroupWithoutMembers")
-    first.flotilla("group", "rm", "stuck")
-    let_messages_die()
+    cluster.cli("group", "rm", "stuck")
+    let_messages_die(cluster)
     expect("a queue whose messages die", "QueueDeadLetters")
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]]()
+    with session(TIMEOUT_S):
+        globals()[sys.argv[1]]()

@@ -1,53 +1,22 @@
-"""What the tests of deploy/ share: commands, waiting, a private network and clients. main.rs sets the variables."""
+"""What the tests of deploy/ share beyond tests/testbed. main.rs sets FLOTILLA_BIN and FLOTILLA_WORK."""
 
-import ctypes
 import os
 import socket
 import subprocess
 import sys
 import threading
 import time
-import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
-from typing import Any
 
-REPOSITORY = Path(__file__).resolve().parents[3]
+from testbed import BINARY, REPOSITORY, run
+
 DEPLOY = REPOSITORY / "deploy"
-BINARY = Path(os.environ["FLOTILLA_BIN"])
-WORK = Path(os.environ["FLOTILLA_WORK"])
-BRIDGE = "10.77.0.254"
-# The bridge's address in a second network. No route leads from one network to the other.
-GATEWAY = "10.78.0.254"
-CLONE_NEWNET = 0x40000000
-
-
-def run(*command: str | Path, **options: Any) -> str:
-    return subprocess.check_output(command, text=True, **options).strip()
-
-
-def succeeds(*command: str | Path, **options: Any) -> bool:
-    return subprocess.run(command, capture_output=True, **options).returncode == 0
+TIMEOUT_S = 180
 
 
 def version() -> str:
     return run(BINARY, "--version").split()[1]
-
-
-def until(holds: Callable[[], object], what: str, period: float = 0.5) -> None:
-    deadline = time.monotonic() + 180
-    while not holds():
-        assert time.monotonic() < deadline, f"waited in vain until {what}"
-        time.sleep(period)
-
-
-def get(url: str, timeout: float = 30) -> str | None:
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    try:
-        return opener.open(url, timeout=timeout).read().decode()
-    except OSError:
-        return None
 
 
 def forward(listener: socket.socket, target: tuple[str, int]) -> None:
@@ -66,37 +35,6 @@ def forward(listener: socket.socket, target: tuple[str, int]) -> None:
                 threading.Thread(target=copy, args=direction, daemon=True).start()
 
     threading.Thread(target=serve, daemon=True).start()
-
-
-def isolate() -> None:
-    """Leaves the machine's network and /run. Afterwards this process reaches only the hosts that it adds."""
-    assert os.getpid() == 1, "the test needs namespaces of its own"
-    assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0
-    run("mount", "-t", "tmpfs", "run", "/run")
-    run("ip", "-batch", "-", input=f"""link set lo up
-        link add hub up address 02:00:00:00:00:01 type bridge
-        address add {BRIDGE}/24 dev hub""")
-
-
-def add_host(number: int, beside: str = BRIDGE) -> str:
-    """Adds a network namespace in the network of `beside`, named after its address."""
-    address = f"{beside.rpartition('.')[0]}.{number}"
-    run("ip", "address", "replace", f"{beside}/24", "dev", "hub")
-    run("ip", "netns", "add", address)
-    run("ip", "link", "add", f"port{number}", "up", "master", "hub", "type", "veth", "peer", "eth0", "netns", address)
-    run("ip", "-n", address, "-batch", "-", input=f"link set lo up\nlink set eth0 up\naddress add {address}/24 dev eth0")
-    return address
-
-
-@contextmanager
-def entered(namespace: str) -> Iterator[None]:
-    """Threads and processes that start meanwhile stay in the namespace, and so do a client's sockets."""
-    with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{namespace}") as there:
-        assert ctypes.CDLL(None).setns(there.fileno(), CLONE_NEWNET) == 0
-        try:
-            yield
-        finally:
-            assert ctypes.CDLL(None).setns(home.fileno(), CLONE_NEWNET) == 0
 
 
 @contextmanager

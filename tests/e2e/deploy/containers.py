@@ -14,9 +14,11 @@ from pathlib import Path
 
 import yaml
 
-from common import BINARY, BRIDGE, DEPLOY, GATEWAY, WORK, add_host, entered, forward, get, isolate, load, run, succeeds, until
+from common import DEPLOY, TIMEOUT_S, forward, load
 from dev_cluster import example, is_open, use_example
 from manifests import ALIAS, NODES, SECRET, SET, Pod, published_ports, rendered
+from testbed import BINARY, WORK, get, run, session, succeeds, until
+from testbed.network import BRIDGE, GATEWAY, add_host, entered, isolate
 
 RESOLVER = WORK / "resolv.conf"
 # How long a pod's name leads nowhere, or to its old address.
@@ -96,7 +98,7 @@ def alone() -> None:
     assert not succeeds(*probe.enter, *probe.default_command, timeout=60), "open ports need consent"
     assert not probe.is_healthy()
     subprocess.Popen(inside + probe.default_command, stdin=subprocess.DEVNULL)
-    until(probe.is_healthy, "the health check passes")
+    until("the health check passes", probe.is_healthy)
     run("kcat", "-b", BRIDGE, "-P", "-t", "hello", input="hi\n")
     assert run("kcat", "-b", BRIDGE, "-C", "-t", "hello", "-e", "-q") == "hi"
 
@@ -110,7 +112,7 @@ def dev() -> None:
         node = Container({}, {"/flotilla.toml": example("toml")})
         script = f"cd {node.config['WorkingDir']} && exec flotilla {arguments}"
         process = subprocess.Popen([*node.enter, "sh", "-c", script], stdin=subprocess.DEVNULL)
-        until(node.is_healthy, "the health check passes", 0.01)
+        until("the health check passes", node.is_healthy, interval_s=0.01)
         with entered(namespace):
             assert use_example(host, ports | {"kafka": kafka_port}) == [f"{host}:{kafka_port}"]
         assert is_open("127.0.0.1", 9740) and not is_open(BRIDGE, 9740)
@@ -140,7 +142,7 @@ def serves_host_and_containers(node: Container) -> None:
         run(*enter, "curl", "--fail", "--silent", "--noproxy", "*", f"http://{name}:9640/v1/cluster")
         clients[place] = kcat = [*enter, "kcat", "-b", f"{name}:{port}"]
         addresses = [f"{name}:{port + index}" for index in range(3)]
-        until(lambda: advertised(kcat) == addresses, f"the nodes advertise {addresses}")
+        until(f"the nodes advertise {addresses}", lambda: advertised(kcat) == addresses)
         for partition in "012":
             run(*kcat, "-P", "-t", "places", "-p", partition, input=f"{place}\n", timeout=120)
     for place, kcat in clients.items():
@@ -152,14 +154,14 @@ def compose() -> None:
     build()
     nodes = [Container(service["environment"]) for service in NODES]
     processes = [subprocess.Popen(node.enter + node.default_command) for node in nodes]
-    until(lambda: all(node.is_healthy() for node in nodes), "the health checks pass")
+    until("the health checks pass", lambda: all(node.is_healthy() for node in nodes))
     run(*nodes[1].enter, "flotilla", "cluster", "health", "--wait")
     serves_host_and_containers(nodes[0])
     # A published port arrives from outside loopback.
     with load([BRIDGE]):
         processes[2].terminate()
         assert processes[2].wait(30) == 0
-        until(lambda: [node.is_healthy() for node in nodes] == [True, True, False], "only the stopped node is unhealthy")
+        until("only the stopped node is unhealthy", lambda: [node.is_healthy() for node in nodes] == [True, True, False])
 
 
 class RunningPod(Pod):
@@ -179,7 +181,7 @@ class RunningPod(Pod):
     def await_probe(self, name: str) -> None:
         probe = self.container[name]
         url = f"http://{self.address}:{self.ports[probe['httpGet']['port']]}{probe['httpGet']['path']}"
-        until(lambda: get(url, probe["timeoutSeconds"]), f"{name} passes", probe["periodSeconds"])
+        until(f"{name} passes", lambda: get(url, probe["timeoutSeconds"]), interval_s=probe["periodSeconds"])
 
     def run_hook(self) -> subprocess.Popen:
         """Tells the pod to stop."""
@@ -218,7 +220,7 @@ def replace(names: Names, hooks: dict[RunningPod, subprocess.Popen]) -> None:
         return [pod for pod, hook in hooks.items() if hook.poll() is not None]
 
     while hooks:
-        until(ended, "a hook ends", 0.1)
+        until("a hook ends", ended, interval_s=0.1)
         pod = ended()[0]
         assert hooks.pop(pod).returncode == 0
         pod.stop()
@@ -256,7 +258,7 @@ def rolling() -> None:
     pods[0].await_probe("startupProbe")
     assert pods[0].run_hook().wait(60) == 0, "a pod without a cluster has nothing to wait for"
     names.start(*pods[1:])
-    until(lambda: all(succeeds("getent", "hosts", pod.host) for pod in pods), "all names resolve")
+    until("all names resolve", lambda: all(succeeds("getent", "hosts", pod.host) for pod in pods))
     for pod in pods:
         pod.await_probe("readinessProbe")
 
@@ -306,4 +308,5 @@ def exposed() -> None:
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]]()
+    with session(TIMEOUT_S):
+        globals()[sys.argv[1]]()

@@ -17,9 +17,9 @@ from pathlib import Path
 import nats
 import pika
 import redis
+from common import forward
 from confluent_kafka import Consumer, Producer
-
-from common import BINARY, REPOSITORY, WORK, forward, run, succeeds
+from testbed import BINARY, REPOSITORY, WORK, run, succeeds
 
 CLIENT_LISTENERS = ["kafka", "amqp", "redis", "nats", "admin"]
 DELAY = "group.initial.rebalance.delay.ms"

@@ -8,8 +8,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from common import BINARY, DEPLOY, REPOSITORY, WORK, add_host, isolate, load, run, succeeds, until
+from common import DEPLOY, TIMEOUT_S, load
 from packages import pack
+from testbed import BINARY, REPOSITORY, WORK, run, session, succeeds, until
+from testbed.network import add_host, isolate
 
 CACHE = Path(os.environ.get("FLOTILLA_CACHE") or Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flotilla"))
 SYSTEM_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
@@ -51,9 +53,9 @@ class Machine:
         )
         atexit.register(self.halt)
         find_init = ["pgrep", "--parent", str(self.nspawn.pid), "--exact", "systemd"]
-        until(lambda: succeeds(*find_init), "systemd runs")
+        until("systemd runs", lambda: succeeds(*find_init))
         self.shell = ["nsenter", "--all", "--target", run(*find_init), "env", "-iC/mnt", "HOME=/root", f"PATH={SYSTEM_PATH}", "sh", "-ec"]
-        until(lambda: succeeds(*self.shell, "systemctl is-active multi-user.target"), "the machine has booted")
+        until("the machine has booted", lambda: succeeds(*self.shell, "systemctl is-active multi-user.target"))
 
     def sh(self, script: str) -> str:
         return run(*self.shell, script)
@@ -179,4 +181,5 @@ def cargo() -> None:
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]]()
+    with session(TIMEOUT_S):
+        globals()[sys.argv[1]]()

@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import yaml
-from common import BINARY, DEPLOY, WORK, get, run, succeeds, until, version
+from common import DEPLOY, TIMEOUT_S, version
+from testbed import BINARY, WORK, get, run, session, succeeds, until
 
 SECRET = {
     "cluster.secret": "sixteen bytes or more",
@@ -70,7 +71,7 @@ def settings(command: list[str | Path], env: dict[str, str]) -> dict:
 
 
 def answers(path: str) -> None:
-    until(lambda: get(os.environ["FLOTILLA_ADMIN"] + path), f"{path} answers")
+    until(f"{path} answers", lambda: get(os.environ["FLOTILLA_ADMIN"] + path))
 
 
 def published_ports() -> Iterator[int]:
@@ -331,4 +332,5 @@ def fit() -> None:
 
 if __name__ == "__main__":
     install()
-    globals()[sys.argv[1]]()
+    with session(TIMEOUT_S):
+        globals()[sys.argv[1]]()

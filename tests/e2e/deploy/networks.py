@@ -1,14 +1,14 @@
 """Kafka clients on two networks, each of which reaches only its own listener, share a group through a killed node."""
 
-import json
 import os
 import socket
-import subprocess
 from collections.abc import Callable
 
-from common import BINARY, BRIDGE, GATEWAY, WORK, add_host, entered, isolate, run, until
+from common import TIMEOUT_S
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
+from testbed import BINARY, WORK, DevCluster, run, session, until
+from testbed.network import BRIDGE, GATEWAY, add_host, entered, isolate
 
 NODES = 3
 PARTITIONS = 6
@@ -41,7 +41,7 @@ class Side:
         def told() -> set[str]:
             return {f"{node.host}:{node.port}" for node in self.producer.list_topics(timeout=60).brokers.values()}
 
-        until(lambda: told() == addresses, f"{namespace} is told its own addresses", period=0.1)
+        until(f"{namespace} is told its own addresses", lambda: told() == addresses, interval_s=0.1)
 
     def send(self, phase: str) -> set[str]:
         values = [f"{phase} {self.name} {partition}" for partition in range(PARTITIONS)]
@@ -73,25 +73,19 @@ def share(sides: list[Side], phase: str) -> None:
     def is_balanced() -> bool:
         return all(len(side.consumer.assignment()) == PARTITIONS // 2 for side in sides)
 
-    until(lambda: holds(is_balanced), "each member has half of the partitions", period=0)
+    until("each member has half of the partitions", lambda: holds(is_balanced), interval_s=0)
     sent = sides[0].send(phase) | sides[1].send(phase)
-    until(lambda: holds(lambda: sent <= sides[0].read | sides[1].read), f"all is read {phase} the kill", period=0)
+    until(f"all is read {phase} the kill", lambda: holds(lambda: sent <= sides[0].read | sides[1].read), interval_s=0)
     assert all(side.read & sent for side in sides), "one member has read everything"
     total = len(sides[0].read | sides[1].read)
-    until(lambda: holds(lambda: all(side.committed() >= total for side in sides)), "all is committed", period=0)
+    until("all is committed", lambda: holds(lambda: all(side.committed() >= total for side in sides)), interval_s=0)
 
 
-def expect(cluster: subprocess.Popen, event: str) -> None:
-    assert any(json.loads(line)["event"] == event for line in cluster.stdout), f"the cluster ended before `{event}`"
-
-
-if __name__ == "__main__":
+def main() -> None:
     isolate()
     os.environ["FLOTILLA_CONTEXTS"] = f"{WORK}/contexts.toml"
     inside, outside = add_host(1), add_host(2, GATEWAY)
-    command = [BINARY, "dev", "--plain", f"--nodes={NODES}", f"--data={WORK}/data", *(f"--set={it}" for it in SETTINGS)]
-    cluster = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    expect(cluster, "ready")
+    cluster = DevCluster(NODES, f"--data={WORK}/data", settings=SETTINGS, ports={})
     run(BINARY, "tls", "init", f"--token-file={WORK}/data/node-1/admin.token")
     (WORK / "ca.pem").write_text(run(BINARY, "tls", "ca"))
     run(BINARY, "cluster", "config", "set", "group.initial.rebalance.delay.ms=0")
@@ -103,11 +97,14 @@ if __name__ == "__main__":
 
     admin = AdminClient({"bootstrap.servers": "127.0.0.1:9092"})
     coordinator = admin.describe_consumer_groups(["shared"])["shared"].result().coordinator.id
-    print(f"kill {coordinator}", file=cluster.stdin, flush=True)
-    expect(cluster, "killed")
+    cluster.control("kill", coordinator)
     share(sides, "after")
 
     for side in sides:
         assert side.producer.flush(60) == 0
         side.consumer.close()
-    cluster.communicate("stop\n")
+
+
+if __name__ == "__main__":
+    with session(TIMEOUT_S):
+        main()

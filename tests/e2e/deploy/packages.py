@@ -7,7 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from common import BINARY, DEPLOY, REPOSITORY, WORK, run, succeeds, version
+from common import DEPLOY, version
+from testbed import BINARY, REPOSITORY, WORK, run, succeeds
 
 
 def pack(binary: Path = BINARY) -> tuple[Path, Path]:

@@ -9,7 +9,9 @@ import time
 from pathlib import Path
 
 import yaml
-from common import DEPLOY, REPOSITORY, WORK, isolate, run, succeeds, until
+from common import DEPLOY, TIMEOUT_S
+from testbed import REPOSITORY, WORK, run, session, succeeds, until
+from testbed.network import isolate
 
 CHART = DEPLOY / "helm/flotilla"
 # Release 0.1.0, whose chart does not set `admin.hosts`.
@@ -49,7 +51,7 @@ def start_kubernetes() -> None:
     start("""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1
         --endpoint-reconciler-type=none --cert-dir=certificates --token-auth-file=tokens --service-cluster-ip-range=10.96.0.0/24
         --service-account-key-file=key --service-account-signing-key-file=key --service-account-issuer=trial""")
-    until(lambda: succeeds("kubectl", "get", "namespace", "default"), "the API server answers")
+    until("the API server answers", lambda: succeeds("kubectl", "get", "namespace", "default"))
     start("""kube-controller-manager --kubeconfig=kubeconfig --leader-elect=false --secure-port=0
         --controllers=statefulset,serviceaccount,garbagecollector,pvc-protection""")
     run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
@@ -79,7 +81,7 @@ def settle() -> dict[str, dict]:
         counts = {status.get(name) for name in ("replicas", "readyReplicas", "updatedReplicas")}
         return status.get("observedGeneration") == stateful_set["metadata"]["generation"] and counts == {stateful_set["spec"]["replicas"]}
 
-    until(is_settled, "the pods are updated and ready")
+    until("the pods are updated and ready", is_settled)
     return listed("pods")
 
 
@@ -141,7 +143,7 @@ def scale_down_and_up() -> None:
     notes = upgrade("replicas=4")
     settle()
     follow(notes, "delete")
-    until(lambda: identities("pvc").get("data-f-3") not in (None, claims["data-f-3"]), "the pod has a new volume")
+    until("the pod has a new volume", lambda: identities("pvc").get("data-f-3") not in (None, claims["data-f-3"]))
 
 
 def lifetime() -> None:
@@ -156,7 +158,7 @@ def lifetime() -> None:
     # The pods' preStop ends when the Service is gone: containers.py shows that.
     run("helm", "uninstall", "f")
     assert "f" not in listed("services")
-    until(lambda: not listed("pods"), "the pods are gone")
+    until("the pods are gone", lambda: not listed("pods"))
     assert len(listed("pvc")) == 4
 
     assert "WARNING" not in run("helm", "install", "f", CHART)
@@ -164,4 +166,5 @@ def lifetime() -> None:
 
 
 if __name__ == "__main__":
-    globals()[sys.argv[1]]()
+    with session(TIMEOUT_S):
+        globals()[sys.argv[1]]()

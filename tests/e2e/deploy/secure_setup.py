@@ -6,15 +6,15 @@ namespace and /var/lib, and also runs Kafka's Java client. The test repeats no f
 
 import json
 import os
-import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
 
 from application import Application
-from common import BINARY, REPOSITORY, WORK, add_host, isolate, run
+from common import TIMEOUT_S
+from testbed import BINARY, LISTENERS, WORK, Process, kafka_program, run, session
+from testbed.network import add_host, isolate
 
 ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": str(WORK)}
 
@@ -24,25 +24,12 @@ def flotilla(line: str) -> str:
     return run(BINARY, *line.split(), cwd=WORK, env=ENVIRONMENT | contexts)
 
 
-@contextmanager
-def cluster(wrappers: dict[str, list[str | Path]], options: Sequence[str] = ()) -> Iterator[None]:
+def start_cluster(wrappers: dict[str, list[str | Path]], options: Sequence[str] = ()) -> None:
     """`wrappers` has, for each host, the command that runs a program there."""
     run(BINARY, "init", "--hosts", ",".join(wrappers), "--out", WORK / "cluster", *options, env=ENVIRONMENT)
-    nodes = []
-    try:
-        for number, wrapper in enumerate(wrappers.values(), 1):
-            with open(WORK / f"node{number}.log", "w") as log:
-                command = [*wrapper, BINARY, "server", "--config", WORK / f"cluster/node{number}.toml"]
-                nodes.append(subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=log))
-        flotilla("cluster health --wait")
-        yield
-    except Exception:
-        subprocess.run(["tail", "--lines=20", *WORK.glob("node?.log")], stdin=subprocess.DEVNULL)
-        raise
-    finally:
-        for node in nodes:
-            node.kill()
-            node.wait()
+    for node, wrapper in enumerate(wrappers.values(), 1):
+        Process(f"node{node}", [*wrapper, BINARY, "server", "--config", WORK / f"cluster/node{node}.toml"], ENVIRONMENT)
+    flotilla("cluster health --wait")
 
 
 def add_and_use(name: str) -> Application:
@@ -85,13 +72,13 @@ def two_applications() -> Application:
 
 
 def loopback() -> None:
-    listeners = enumerate(["kafka", "amqp", "redis", "nats", "admin", "peer"], int(os.environ["FIRST_PORT"]))
-    with cluster({f"127.0.0.{n}": [] for n in (1, 2, 3)}, [f"--{name}-port={port}" for port, name in listeners]):
-        two_applications()
+    listeners = enumerate(LISTENERS, int(os.environ["FIRST_PORT"]))
+    start_cluster({f"127.0.0.{n}": [] for n in (1, 2, 3)}, [f"--{name}-port={port}" for port, name in listeners])
+    two_applications()
 
 
 def namespaces() -> None:
-    jars = run(REPOSITORY / "tests/clients/peer/lib")
+    producer = kafka_program("org.apache.kafka.tools.ConsoleProducer", "-Xmx128m")
     isolate()
     wrappers = {}
     for host in map(add_host, (1, 2, 3)):
@@ -100,13 +87,13 @@ def namespaces() -> None:
         script = 'mount --bind "$0" /var/lib && exec "$@"'
         wrappers[host] = ["ip", "netns", "exec", host, "sh", "-c", script, WORK / host]
 
-    with cluster(wrappers):
-        shop = two_applications()
-        run("java", "-Xmx128m", "-cp", f"{jars}/*", "org.apache.kafka.tools.ConsoleProducer", "--sync",
-            "--bootstrap-server", shop.env["KAFKA_BROKERS"], "--command-config", WORK / "shop/kafka.properties",
-            "--topic", "shop.orders", input="java\n")
-        assert shop.records("shop.orders") == [b"shop", b"java"]
+    start_cluster(wrappers)
+    shop = two_applications()
+    run(*producer, "--sync", "--bootstrap-server", shop.env["KAFKA_BROKERS"],
+        "--command-config", WORK / "shop/kafka.properties", "--topic", "shop.orders", input="java\n")
+    assert shop.records("shop.orders") == [b"shop", b"java"]
 
 
 if __name__ == "__main__":
-    {"loopback": loopback, "namespaces": namespaces}[sys.argv[1]]()
+    with session(TIMEOUT_S):
+        {"loopback": loopback, "namespaces": namespaces}[sys.argv[1]]()

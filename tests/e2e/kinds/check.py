@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from subprocess import CompletedProcess
 from typing import Any
 
-from common import WORK
 from logs import COLUMNS, MESSAGES, Log, State, Topic
 from node import RETENTION_CHECK_MS, Clients, Refused, flotilla, http, started
 from strings import check_hidden, check_restore_without_log
 from table import KINDS, SECTIONS, STRINGS, lacking
+from testbed import WORK
 from verbs import SENDERS
 
 # How long a log may take to become what its cell says.

@@ -7,10 +7,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from common import until
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec
 from node import TIMEOUT_S, Clients, Refused, channel, flotilla, http, result
+from testbed import until
 
 DAY_MS = 86_400_000
 MESSAGES = 3
@@ -118,7 +118,7 @@ class Topic(Log):
     def subscribe(self) -> None:
         super().subscribe()
         # The first group of a cluster waits for its coordinator.
-        until(self.can_commit, "the group has a coordinator", period=0.1)
+        until("the group has a coordinator", self.can_commit, interval_s=0.1)
 
     def can_commit(self) -> bool:
         with suppress(Refused):

@@ -5,12 +5,11 @@ use std::process::Command;
 
 use harness::{binary, free_ports, repository};
 
-/// Runs a script of this folder, which may import the modules of `tests/e2e/deploy` and `tests/e2e/manual`.
+/// Runs a script of this folder, which may import the modules of `tests/e2e/manual`.
 fn passes(script: &str, arguments: &[String]) {
     let tests = repository().join("tests");
     let work = tempfile::tempdir().expect("a temporary folder");
-    let modules =
-        std::env::join_paths([tests.join("e2e/deploy"), tests.join("e2e/manual")]).expect("paths without a colon");
+    let modules = tests.join("e2e/manual");
 
     let mut command = Command::new(tests.join("clients/run"));
     command.arg("--python").arg(tests.join("e2e/kinds").join(script)).args(arguments);

@@ -17,13 +17,13 @@ from typing import Any
 import nats
 import pika
 import redis
-from common import BINARY
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from pika.adapters.blocking_connection import BlockingChannel
+from testbed import BINARY, LISTENERS, DevCluster, request_json, session
 
 TIMEOUT_S = 30
-LISTENERS = ("kafka", "amqp", "admin", "peer", "redis", "nats")
+WAIT_TIMEOUT_S = 180
 PORTS = {listener: int(sys.argv[1]) + step for step, listener in enumerate(LISTENERS)}
 ADDRESSES = {listener: f"127.0.0.1:{port}" for listener, port in PORTS.items()}
 KAFKA_CONFIG = {"bootstrap.servers": ADDRESSES["kafka"], "log_level": 0, "retry.backoff.ms": 20}
@@ -60,12 +60,9 @@ def flotilla(*words: str) -> subprocess.CompletedProcess[str]:
 
 
 def http(method: str, path: str, body: object = None) -> Any:
-    headers = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q=", "Content-Type": "application/json"}  # guest:guest
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(f"http://{ADDRESSES['admin']}{path}", data, headers, method=method)
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
-        return json.loads(opener.open(request, timeout=TIMEOUT_S).read() or "null")
+        return request_json(f"http://{ADDRESSES['admin']}{path}", body, method=method, login="guest:guest",
+                            timeout_s=TIMEOUT_S)
     except urllib.error.HTTPError as refusal:
         raise Refused(refusal.read().decode()) from None
 
@@ -131,15 +128,9 @@ class Clients:
 
 @contextmanager
 def started(data: Path) -> Iterator[Clients]:
-    command = [BINARY, "dev", "--plain", "--nodes", "1", "--data", data]
-    command += [f"--{listener}-port={port}" for listener, port in PORTS.items()]
-    command += ["--set=redis.flush=true", f"--set=storage.retention_check={RETENTION_CHECK_MS}ms"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as dev:
-        try:
-            assert any(json.loads(line)["event"] == "ready" for line in dev.stdout), "the node did not start"
-            clients = Clients()
-            yield clients
-            wait(clients.nats.close())
-        finally:
-            dev.terminate()
-            dev.communicate()
+    settings = ["redis.flush=true", f"storage.retention_check={RETENTION_CHECK_MS}ms"]
+    with session(WAIT_TIMEOUT_S, is_verbose=False):
+        DevCluster(1, f"--data={data}", settings=settings, ports=PORTS)
+        clients = Clients()
+        yield clients
+        wait(clients.nats.close())

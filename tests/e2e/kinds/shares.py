@@ -8,10 +8,10 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
-from common import WORK, get, until
 from confluent_kafka import TopicPartition
 from node import ADDRESSES, Clients, Refused, flotilla, http, result, started
 from sharing import ACCEPT, REJECT, RELEASE, Member
+from testbed import WORK, get, until
 
 BACKUP = str(WORK / "backup")
 
@@ -30,7 +30,7 @@ def page(path: str) -> str:
 
 def shows(what: str, look: Callable[[], Any], expected: Any) -> None:
     try:
-        until(lambda: look() == expected, what, period=0.05)
+        until(what, lambda: look() == expected, interval_s=0.05)
     except BaseException:
         print(f"{what}: {look()}, not {expected}")
         raise

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import reference
-from common import BINARY, REPOSITORY, run
+from testbed import BINARY, REPOSITORY, run
 
 
 def source(path: str, pattern: str) -> str:

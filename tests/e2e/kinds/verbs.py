@@ -7,13 +7,13 @@ from contextlib import closing
 from subprocess import CompletedProcess
 
 import kafka
-from common import WORK
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from logs import DAY_MS, MESSAGES, Log
 from node import ADDRESSES, KAFKA_CONFIG, TIMEOUT_S, Refused, channel, flotilla, http, result, wait
 from pika.adapters.blocking_connection import BlockingChannel
 from sharing import ACCEPT, Member
+from testbed import WORK
 
 # confluent-kafka warns of AlterConfigs.
 warnings.simplefilter("ignore", DeprecationWarning)

@@ -6,8 +6,8 @@ import shutil
 import sys
 from contextlib import AbstractContextManager
 
-from common import REPOSITORY, WORK
 from session import Session, terminal
+from testbed import REPOSITORY, WORK
 
 FIRST_PORTS = {"kafka": 9092, "amqp": 5672, "redis": 6379, "nats": 4222, "admin": 9640, "peer": 9740}
 

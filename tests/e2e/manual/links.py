@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 
 import search_terms
-from common import REPOSITORY
+from testbed import REPOSITORY
 
 NOT_OURS = {".git", "target", "node_modules", "flotilla-dev", "__pycache__", "vendor"}
 COLUMNS_MAX = 120

@@ -35,11 +35,11 @@ const INSTALL: &str = "docs/install.md";
 const BESIDE_A_PEER: [&str; 3] =
     ["docs/develop/from-kafka.md", "docs/develop/from-redis.md", "docs/develop/from-nats.md"];
 
-/// Runs a script of this folder behind `wrapper`. The script may import the modules of `tests/e2e/deploy`.
+/// Runs a script of this folder behind `wrapper`.
 fn passes(wrapper: &mut Command, script: &str, arguments: &[&str]) {
     let tests = repository().join("tests");
     let work = tempfile::tempdir().expect("a temporary folder");
-    wrapper.env("PYTHONPATH", tests.join("e2e/deploy")).env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path());
+    wrapper.env("FLOTILLA_BIN", binary()).env("FLOTILLA_WORK", work.path());
     wrapper.arg(tests.join("clients/run")).arg("--python").arg(tests.join("e2e/manual").join(script)).args(arguments);
     assert!(wrapper.status().expect("a process").success(), "{script} {arguments:?} failed");
 }

@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -10,41 +9,32 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from common import REPOSITORY, WORK, until
 from dev import dev_terminal
+from testbed import REPOSITORY, WORK, Process, session, until
 
 PORT = int(sys.argv[1])
 NODES = json.loads(os.environ["FLOTILLA_READY"])["nodes"]
-
-
-@contextmanager
-def running(*command: str | Path) -> Iterator[subprocess.Popen[bytes]]:
-    process = subprocess.Popen(command, cwd=WORK)
-    try:
-        yield process
-    finally:
-        process.terminate()
-        process.wait()
+TIMEOUT_S = 180
 
 
 @contextmanager
 def old_system(*command: str | Path) -> Iterator[None]:
     def listens() -> bool:
-        assert server.poll() is None, f"{command[0]} has ended"
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", PORT)) == 0
 
-    with running(*command) as server:
-        until(listens, f"{command[0]} listens", period=0.05)
+    with session(TIMEOUT_S):
+        Process("old-system", command)
+        until(f"{command[0]} listens", listens, interval_s=0.05)
         yield
 
 
 def follow(page: str, old_address: str) -> None:
     """Also leaves the binary on the path, where the scripts look for it."""
     os.environ["PATH"] = f"{WORK}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
-    with dev_terminal() as session:
-        session.addresses[old_address] = f"127.0.0.1:{PORT}"
-        session.follow(REPOSITORY / "docs/develop" / page)
+    with dev_terminal() as terminal:
+        terminal.addresses[old_address] = f"127.0.0.1:{PORT}"
+        terminal.follow(REPOSITORY / "docs/develop" / page)
 
 
 class Script:
@@ -56,6 +46,6 @@ class Script:
         assert done.returncode == status and all(line in done.stdout for line in lines), done.stdout
 
     def kill_once(self, has_begun: Callable[[], object]) -> None:
-        with running(*self.command) as process:
-            until(has_begun, "the copy has begun", period=0.005)
-            process.send_signal(signal.SIGKILL)
+        process = Process("copy", self.command, os.environ, may_exit=True)
+        until("the copy has begun", has_begun, interval_s=0.005)
+        process.kill()

@@ -5,12 +5,12 @@ import re
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
-from common import REPOSITORY, WORK, run, until
-from moving import NODES, PORT, follow, old_system, running
+from moving import NODES, PORT, follow, old_system
+from testbed import REPOSITORY, WORK, Process, kafka_program, until
 
 OLD, NEW = f"127.0.0.1:{PORT}", ",".join(node["kafka"] for node in NODES)
 CLIENTS = REPOSITORY / "tests/clients"
-JAVA = "java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=warn".split()
+JVM_OPTIONS = ("-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 REPLICAS = min(3, len(NODES))
 PARTITIONS, RECORDS, COMMITTED = 3, 1_000, 900
 
@@ -73,7 +73,7 @@ def read(address, group):
                 got[record.partition()].append(parts)
         return all(records and records[-1][0] == RECORDS - 1 for records in got.values())
 
-    until(has_all, f"{group} has read to the end", period=0)
+    until(f"{group} has read to the end", has_all, interval_s=0)
     consumer.close()
     return got
 
@@ -104,13 +104,14 @@ with old_system(CLIENTS / "peer-kafka", "--port", str(PORT), "--controller-port"
     commit("finished", 1)
 
     write_properties()
-    with running(*JAVA, "-cp", f"{run(CLIENTS / 'peer/lib')}/*", "org.apache.kafka.connect.mirror.MirrorMaker",
-                 "mirror.properties", "--clusters", "new"):
-        until(lambda: has_offsets("billing", 0), "the group has arrived", period=2)
-        produce(range(1, RECORDS))
-        commit("billing", COMMITTED)
-        commit("finished", RECORDS)
-        until(lambda: has_offsets("finished", RECORDS), "the group without lag is at the end", period=2)
+    mirror_maker = kafka_program("org.apache.kafka.connect.mirror.MirrorMaker", *JVM_OPTIONS)
+    process = Process("mirror-maker", [*mirror_maker, "mirror.properties", "--clusters", "new"])
+    until("the group has arrived", lambda: has_offsets("billing", 0), interval_s=2)
+    produce(range(1, RECORDS))
+    commit("billing", COMMITTED)
+    commit("finished", RECORDS)
+    until("the group without lag is at the end", lambda: has_offsets("finished", RECORDS), interval_s=2)
+    process.stop()
 
     originals = read(OLD, "everything")
     assert read(NEW, "everything") == originals

@@ -7,8 +7,8 @@ import socket
 
 import nats
 
-from common import BINARY, WORK, run
 from moving import NODES, PORT, Script, follow, old_system
+from testbed import BINARY, WORK, run
 
 SOURCE, TARGET = f"nats://127.0.0.1:{PORT}", f"nats://{NODES[0]['nats']}"
 ADMIN = ("--admin", NODES[0]["admin"].removeprefix("http://"))

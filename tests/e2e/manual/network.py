@@ -6,8 +6,9 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from common import REPOSITORY, WORK, add_host, isolate, until
 from session import ON_ONE_MACHINE, Session, Step, steps, terminal
+from testbed import REPOSITORY, WORK, until
+from testbed.network import add_host, isolate
 
 MACHINE = Path(__file__).with_name("machine")
 
@@ -28,7 +29,7 @@ def boot(number: int) -> None:
     home = WORK / f"node{number}"
     home.mkdir()
     subprocess.Popen(["ip", "netns", "exec", add_host(number), MACHINE], cwd=home)
-    until((home / "booted").exists, f"node {number} has booted", period=0.05)
+    until(f"node {number} has booted", (home / "booted").exists, timeout_s=180, interval_s=0.05)
 
 
 if __name__ == "__main__":

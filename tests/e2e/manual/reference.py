@@ -9,10 +9,10 @@ import textwrap
 from collections.abc import Iterable, Iterator
 
 import yaml
-from common import BINARY, DEPLOY, REPOSITORY, run, until
 from dev import dev_terminal
 from links import COLUMNS_MAX, anchor, pages
 from session import REWRITE
+from testbed import BINARY, REPOSITORY, run, until
 
 # The introduction of a page is written by hand, and what follows this line is generated.
 MARK = "<!-- The rest is written by `REWRITE=1 make test T=the_manual_has`. -->\n"
@@ -122,7 +122,7 @@ def metrics() -> str:
                 print(f"waiting for {missing}; a metric with labels needs a command in USE, or a row in RARE_METRICS")
             return not missing and {"flotilla_queue_consumers", "flotilla_cursor_lag_seconds"} <= found.keys()
 
-        until(is_complete, "the nodes show every metric", period=1)
+        until("the nodes show every metric", is_complete, timeout_s=180, interval_s=1)
 
     rows = [
         (f"`{name}{'_total' if kind == 'counter' else ''}`", kind, code(labels), meaning.rstrip("."))
@@ -132,7 +132,7 @@ def metrics() -> str:
 
 
 def alerts() -> str:
-    [group] = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"]
+    [group] = yaml.safe_load((REPOSITORY / "deploy/alerts.yml").read_text())["groups"]
     rows = []
     for rule in (rule for rule in group["rules"] if "alert" in rule):
         summary = re.sub(r"\{\{ if .*?\}\}(.*?)\{\{ else \}\}.*?\{\{ end \}\}", r"\1", rule["annotations"]["summary"])

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from common import BINARY, REPOSITORY, WORK
+from testbed import BINARY, REPOSITORY, WORK
 
 REWRITE = "REWRITE" in os.environ
 COMMAND_SECONDS_MAX = 300

@@ -1,6 +1,6 @@
 """Clusters from the files of `flotilla init`.
 
-Usage, in an empty directory: FLOTILLA_BIN=... init.py SCENARIO PORT, where PORT is the first of six free ports.
+Usage: tests/testbed/run init.py SCENARIO PORT, where PORT is the first of six free ports.
 """
 
 import base64
@@ -8,21 +8,22 @@ import http.client
 import json
 import os
 import shutil
+import signal
 import socket
 import ssl
 import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
 
-BINARY = os.environ["FLOTILLA_BIN"]
-PORTS = {name: int(sys.argv[2]) + n for n, name in enumerate(["kafka", "amqp", "redis", "nats", "admin", "peer"])}
+from testbed import BINARY, LISTENERS, WORK, Process, session, until
+
+PORTS = {name: int(sys.argv[2]) + n for n, name in enumerate(LISTENERS)}
 HOSTS = {1: "localhost", 2: "127.0.0.2", 3: "127.0.0.3"}
 CA = Path("prod/ca.pem")
 PASSWORD = Path("prod/admin.password")
-nodes: dict[int, subprocess.Popen[bytes]] = {}
+nodes: dict[int, Process] = {}
 
 
 def flotilla(line: str, fails: bool = False) -> str:
@@ -36,22 +37,14 @@ def init(hosts: str) -> str:
     return flotilla(f"init --hosts {hosts} --out prod " + " ".join(f"--{name}-port {n}" for name, n in PORTS.items()))
 
 
-def until(holds: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + 90
-    while not holds():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.02)
-
-
 def start(node: int, *options: str) -> None:
-    with open(f"node{node}.log", "ab") as log:
-        command = [BINARY, "server", "--parent-pipe", "--config", f"prod/node{node}.toml", *options]
-        nodes[node] = subprocess.Popen(command, env={}, stdin=subprocess.PIPE, stdout=log, stderr=log)
+    command = [BINARY, "server", "--parent-pipe", "--config", f"prod/node{node}.toml", *options]
+    nodes[node] = Process(f"node{node}", command)
 
 
 def kill_all() -> None:
     for process in nodes.values():
-        process.kill()
+        process.send(signal.SIGKILL)
     while nodes:
         nodes.popitem()[1].wait()
 
@@ -88,7 +81,7 @@ def wait_ready() -> None:
         assert status(host, "/api/whoami", "guest:guest") != 200
         return status(host, "/readyz") == 200
 
-    until(lambda: all([is_ready(HOSTS[node]) for node in nodes]), "the nodes are ready")
+    until("the nodes are ready", lambda: all([is_ready(HOSTS[node]) for node in nodes]), interval_s=0.02)
 
 
 def amqp_accepts(host: str, user: str, password: str) -> bool:
@@ -220,7 +213,7 @@ def disasters() -> None:
     for delay in (0, 0.1, 0.2, 0.4, 0.8):
         for node in HOSTS:
             start(node)
-        until(lambda: all(status(host, "/livez") for host in HOSTS.values()), "the nodes listen")
+        until("the nodes listen", lambda: all(status(host, "/livez") for host in HOSTS.values()), interval_s=0.02)
         time.sleep(delay)
         kill_all()
     for node in HOSTS:
@@ -252,11 +245,6 @@ def disasters() -> None:
 
 
 if __name__ == "__main__":
-    try:
+    with session(timeout_s=90):
+        os.chdir(WORK)
         {"files": files, "host_name": host_name, "restart": restart, "disasters": disasters}[sys.argv[1]]()
-    except Exception:
-        for log_file in sorted(Path().glob("node?.log")):
-            print(log_file, *log_file.read_text().splitlines()[-20:], sep="\n")
-        raise
-    finally:
-        kill_all()

@@ -8,7 +8,10 @@ fn passes(scenario: &str) {
     let work = tempfile::tempdir().expect("a temporary directory");
     let mut script = Command::new("python3");
     script.arg(repository().join("tests/e2e/security/init.py")).arg(scenario).arg(free_ports(6).to_string());
-    script.env("FLOTILLA_BIN", binary()).current_dir(work.path());
+    script
+        .env("FLOTILLA_BIN", binary())
+        .env("FLOTILLA_WORK", work.path())
+        .env("PYTHONPATH", repository().join("tests"));
     assert!(script.status().expect("a process").success(), "the scenario {scenario} failed");
 }
 
