@@ -1,6 +1,6 @@
 """Types the commands of a page into one shell, and compares what they print with what the page shows.
 
-docs/internals/development.md#the-manual has the rules.
+README.md has the rules.
 """
 
 import os

@@ -1,5 +1,5 @@
 """Runs a secure cluster with its archive under steady traffic, churn and faults. Fails if a message is lost, a client
-stalls, or the nodes' use of resources changes. docs/internals/development.md describes the method."""
+stalls, or the nodes' use of resources changes. tests/scenarios/README.md describes the method."""
 
 import argparse
 import json
