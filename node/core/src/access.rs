@@ -90,6 +90,7 @@ pub use question::CheckedResource;
 pub(crate) use quota::Meters;
 pub use quota::{Meter, Rate, Throttle};
 pub(crate) use remedy::{Remedy, argument, remedies};
+pub(crate) use rights::heartbeat_rights;
 pub use rights::{GroupName, TransactionalId};
 pub use token::{Jwk, Jwt, TokenRefusal, Tokens, VerifiedToken};
 pub(crate) use token::{Verifier, keep_tokens};

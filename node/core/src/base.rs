@@ -39,7 +39,7 @@ pub(crate) use disk_space::alarm_bytes;
 pub use error::{Error, Leader};
 pub(crate) use pace::Pace;
 pub use pattern::{Pattern, PatternError};
-pub use policies::{Policies, SPARED_BY_POLICY};
+pub use policies::{Policies, Rules, SPARED_BY_POLICY};
 pub use shared_bytes::{SharedBytes, SharedPool};
 pub(crate) use suspension::SuspensionGuard;
 pub use suspension::{SuspensionRequest, Suspensions};

@@ -24,14 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::internal::CONSUMER_OFFSETS;
-use model::controller::security::{Operation, Resource, Right};
-use model::controller::{Command as Control, CreateTopics, Image, NewTopic};
+use model::controller::{Command as Control, CreateTopics, NewTopic};
 use model::coordinator::share::ShareGroup;
 use model::coordinator::{Beaten, Code, Command, CoordinatorMachine, Group, Kind, Reply, Sync, Who};
 use model::{GroupId, NodeId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::access::{self, Guarded, Permit, Read, Run};
+use crate::access::{self, Permit, Read, Run};
 use crate::base::{AskError, Base};
 use crate::cluster::{Cluster, random_topic_id};
 use crate::log::Log;
@@ -323,24 +322,6 @@ impl Groups {
         }
         Ok(all)
     }
-}
-
-impl Guarded for JoinRequest {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        self.join.who.rights(operation, image)
-    }
-}
-
-impl Guarded for GroupHeartbeat {
-    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
-        heartbeat_rights(self.beat.who.rights(operation, image), self.names.as_deref())
-    }
-}
-
-/// The response to a heartbeat tells of the topics that the member names.
-fn heartbeat_rights<'a>(mut on_group: Vec<Right<'a>>, names: Option<&'a [String]>) -> Vec<Right<'a>> {
-    on_group.extend(names.into_iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
-    on_group
 }
 
 fn group_state(group: &Group) -> GroupState {

@@ -14,6 +14,7 @@ pub mod base;
 pub mod cluster;
 pub mod config;
 pub mod delivery;
+mod doors;
 #[cfg(test)]
 mod golden_tests;
 pub mod groups;
@@ -41,4 +42,5 @@ pub mod tasks;
 pub mod telemetry;
 
 pub use delivery::mirrors;
-pub use run::{Addresses, Door, DoorContext, Doors, Error, Node};
+pub use doors::{Door, DoorContext, Doors};
+pub use run::{Addresses, Error, Node};

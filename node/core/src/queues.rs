@@ -29,7 +29,6 @@ pub mod publication;
 mod redrive;
 pub mod replies;
 mod restore;
-mod rules;
 mod streams;
 mod strings;
 mod topology;
@@ -39,6 +38,7 @@ use std::sync::Arc;
 
 use crate::access::Access;
 use crate::base::Base;
+pub use crate::base::Rules;
 use crate::cluster::Cluster;
 use crate::delivery::Delivery;
 use crate::log::Log;
@@ -58,7 +58,7 @@ pub use operate::{NotSought, QueueChange};
 pub use peek::MessageReport;
 pub use redrive::Redriven;
 pub use restore::{NotRestored, RestorePlan, RestoreRequest};
-pub use rules::Rules;
+
 pub use streams::KeyError;
 pub(crate) use topology::await_first_leader;
 pub use topology::{

@@ -7,6 +7,7 @@
 pub mod archive;
 pub mod backups;
 pub mod channels;
+pub mod charts;
 pub mod clients;
 pub mod cursors;
 pub mod digests;

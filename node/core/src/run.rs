@@ -33,12 +33,11 @@ use tokio::time::sleep;
 use crate::actors::Tree;
 use crate::cluster::bootstrap::Ports;
 use crate::config::{Config, Extras};
+use crate::doors::Doors;
 use crate::peer::memory;
 use crate::rooms::Rooms;
 use crate::seams::{Seams, Stop, Stopper};
 use crate::tasks::Tasks;
-
-pub use doors::{Door, DoorContext, Doors};
 
 /// How often a stopping node transfers leaderships again while it answers its last requests.
 const LEAVE_AGAIN: Duration = Duration::from_millis(100);
@@ -151,7 +150,7 @@ impl Node {
             let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
             let parts = parts::build_rooms(config, extras.clone(), &seams, store, peers, &tasks, addresses)?;
             let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
-            let serving = doors.serve(clients, &parts.rooms, &extras, &stop);
+            let serving = doors::serve(doors, clients, &parts.rooms, &extras, &stop);
 
             let rooms = parts.rooms.clone();
             let engine = parts.engine.clone();

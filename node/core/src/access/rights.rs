@@ -21,6 +21,7 @@ use model::subject::binding_key;
 use super::logs::{beyond_grant, has_topic_keys, on_topic_of};
 use super::{Guarded, strict};
 use crate::base::Pattern;
+use crate::router::shard::{GroupHeartbeat, JoinRequest};
 
 const EVERYTHING: Right<'static> = All.on(Resource::CLUSTER);
 
@@ -147,6 +148,24 @@ impl Guarded for controller::Command {
     fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
         if let Self::Topology(command) = self { command.strict_rights(operation, image) } else { Vec::new() }
     }
+}
+
+impl Guarded for JoinRequest {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        self.join.who.rights(operation, image)
+    }
+}
+
+impl Guarded for GroupHeartbeat {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        heartbeat_rights(self.beat.who.rights(operation, image), self.names.as_deref())
+    }
+}
+
+/// The response to a heartbeat tells of the topics that the member names.
+pub(crate) fn heartbeat_rights<'a>(mut on_group: Vec<Right<'a>>, names: Option<&'a [String]>) -> Vec<Right<'a>> {
+    on_group.extend(names.into_iter().flatten().map(|topic| Operation::Describe.on(Resource::topic(topic))));
+    on_group
 }
 
 impl Guarded for Commit {

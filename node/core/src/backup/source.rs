@@ -57,26 +57,6 @@ pub enum BackupError {
     Unreadable(#[from] std::io::Error),
 }
 
-impl NodeCut {
-    pub(super) fn add_names(&mut self, image: &Image, is_applied: bool) {
-        self.names.insert(GroupId::CONTROLLER, "controller".to_owned());
-        for topic in image.topics.values() {
-            for (index, partition) in topic.partitions.iter().enumerate() {
-                let name = format!("{}-{index}", topic.name);
-                if is_applied {
-                    self.names.insert(partition.group, name);
-                } else if !self.names.contains_key(&partition.group) {
-                    self.unapplied_names.insert(partition.group, name);
-                }
-            }
-            let queue = image.queue_of_topic(topic.id);
-            if let Some(queue) = queue.filter(|queue| queue.made_topic && queue.spec.exclusive.is_some()) {
-                self.exclusive.insert(queue.partition_group);
-            }
-        }
-    }
-}
-
 struct Backup {
     cuts: BTreeMap<GroupId, Arc<Cut>>,
     paused: Option<Paused>,

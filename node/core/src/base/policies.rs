@@ -1,6 +1,7 @@
 //! Finds the policy of a queue or an exchange, and what a topic retains under the policy of its stream. Owns this
 //! node's compiled patterns, and refreshes them when the image has other policies.
 mod index;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use model::{GroupId, NodeId, retention};
 use parking_lot::Mutex;
 
 use self::index::PolicyIndex;
+pub use self::rules::Rules;
 
 /// What an operator is told about a stream of [`Policies::sparing`].
 pub const SPARED_BY_POLICY: &str = "a policy for queues sets no limit on a Redis stream, but still overrides other \

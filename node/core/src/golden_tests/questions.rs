@@ -426,7 +426,7 @@ fn led_stream() -> LedLog {
     use model::stream::{Id, LeasesView, StreamView, Usage};
 
     let figures = Some(CursorFigures { paused_until_ms: Some(9_000), ..CursorFigures::default() });
-    let deliveries = Some(crate::delivery::CursorDeliveries { leases: LeasesView::default(), pulls: Some(2) });
+    let deliveries = Some(crate::rpc::cursors::CursorDeliveries { leases: LeasesView::default(), pulls: Some(2) });
     let paused = LogCursor { figures, has_leases: true, deliveries, ..led_log().cursors.remove(0) };
     let view =
         StreamView { start: 5, next: 9, length: 4, last: Id::ZERO, last_removed: Id::ZERO, added: 9, cursors: 1 };

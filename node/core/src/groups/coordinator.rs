@@ -195,7 +195,10 @@ impl Coordinator {
     fn take(&mut self, request: GroupRequest) {
         if self.term.is_none() {
             let leads = self.local.role().is_leader;
-            return request.deny(if leads { &CoordinatorError::Loading } else { &CoordinatorError::NotCoordinator });
+            return deny_request(
+                request,
+                if leads { &CoordinatorError::Loading } else { &CoordinatorError::NotCoordinator },
+            );
         }
         match request {
             GroupRequest::Join(joining, reply_to) => self.take_join(joining, reply_to),
@@ -423,20 +426,18 @@ impl Coordinator {
     }
 }
 
-impl GroupRequest {
-    fn deny(self, why: &CoordinatorError) {
-        match self {
-            GroupRequest::Join(_, reply_to) => After::Join(Who::default(), reply_to).deny(why),
-            GroupRequest::Sync(_, reply_to) => After::Sync(Who::default(), reply_to).deny(why),
-            GroupRequest::Heartbeat(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
-            GroupRequest::Beat(_, reply_to) | GroupRequest::ShareBeat(_, reply_to) => {
-                After::Beat(Who::default(), reply_to, 0).deny(why)
-            }
-            GroupRequest::Run(_, reply_to) | GroupRequest::CommitOffsets { reply_to, .. } => {
-                After::Run(None, reply_to).deny(why)
-            }
-            GroupRequest::Transaction(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
+fn deny_request(request: GroupRequest, why: &CoordinatorError) {
+    match request {
+        GroupRequest::Join(_, reply_to) => After::Join(Who::default(), reply_to).deny(why),
+        GroupRequest::Sync(_, reply_to) => After::Sync(Who::default(), reply_to).deny(why),
+        GroupRequest::Heartbeat(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
+        GroupRequest::Beat(_, reply_to) | GroupRequest::ShareBeat(_, reply_to) => {
+            After::Beat(Who::default(), reply_to, 0).deny(why)
         }
+        GroupRequest::Run(_, reply_to) | GroupRequest::CommitOffsets { reply_to, .. } => {
+            After::Run(None, reply_to).deny(why)
+        }
+        GroupRequest::Transaction(_, reply_to) => drop(reply_to.send(Err(why.clone()))),
     }
 }
 

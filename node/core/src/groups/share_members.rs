@@ -11,7 +11,8 @@ use model::level::Level;
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::named::Named;
 
-use super::{CoordinatorError, GroupHeartbeat, Groups, heartbeat_rights};
+use super::{CoordinatorError, GroupHeartbeat, Groups};
+use crate::access::heartbeat_rights;
 use crate::access::{Describe, GroupName, Guarded, Permit, Read};
 use crate::base::AskError;
 use crate::router::shard::GroupRequest;

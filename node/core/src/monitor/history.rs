@@ -2,70 +2,18 @@
 //! reader adds the shares up. Bounded by `BYTES_MAX`; a subject whose figures are all zero takes no memory.
 
 use std::collections::BTreeMap;
-use std::ops::{AddAssign, Range};
+use std::ops::Range;
 
-use model::TopicId;
 use model::controller::Image;
 use model::controller::internal::CONSUMER_OFFSETS;
 
 use super::Monitor;
+use crate::rpc::charts::{ChartTarget, DAY_SLOTS, HOUR_SLOTS, Point, Series, Span};
 use crate::rpc::requests;
-use crate::rpc::tools::{ChartTarget, Point, Series, Span};
 
-/// The time between two samples. A slot is a time in these steps since 1970.
-pub const STEP_MS: i64 = 10_000;
 /// Room for about 2,000 subjects.
 const BYTES_MAX: usize = 16 << 20;
-const HOUR_SLOTS: i64 = 360;
-const DAY_SLOTS: i64 = 24 * HOUR_SLOTS;
 const SPANS: [Span; 2] = [Span::Hour, Span::Day];
-
-impl Span {
-    pub const fn step_ms(self) -> i64 {
-        self.slots_per_point() * STEP_MS
-    }
-
-    const fn slots_per_point(self) -> i64 {
-        match self {
-            Span::Hour => 1,
-            Span::Day => 30,
-        }
-    }
-
-    const fn points(self) -> i64 {
-        match self {
-            Span::Hour => HOUR_SLOTS,
-            Span::Day => DAY_SLOTS / self.slots_per_point(),
-        }
-    }
-}
-
-impl ChartTarget {
-    /// The history of a topic is that of the queue which lives in it, if there is one.
-    pub fn of_topic(image: &Image, topic: TopicId) -> Self {
-        image.queue_of_topic(topic).map_or(Self::Topic(topic), |queue| Self::Queue(queue.partition_group))
-    }
-}
-
-impl Point {
-    /// The means of `earlier` samples, which `self` holds, and one more sample.
-    fn mean_with(self, earlier: f32, sample: Self) -> Self {
-        let mean = |mean: f32, value: f32| (mean * earlier + value) / (earlier + 1.0);
-        Self {
-            written: mean(self.written, sample.written),
-            consumed: mean(self.consumed, sample.consumed),
-            waiting: mean(self.waiting, sample.waiting),
-        }
-    }
-}
-
-impl AddAssign for Point {
-    fn add_assign(&mut self, other: Self) {
-        self.written += other.written;
-        self.consumed += other.consumed;
-        self.waiting += other.waiting;
-    }
-}
 
 #[derive(Default)]
 pub struct History {

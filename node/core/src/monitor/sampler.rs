@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Monitor;
 use super::consumer::{ConsumerKind, ConsumerStatus, Totals};
-use super::history::STEP_MS;
 use crate::base::Membership;
 use crate::delivery::ReportDepth;
+use crate::rpc::charts::STEP_MS;
 use crate::rpc::tools::{ChartTarget, Point};
 
 /// For every so many counters the sampler rests one step longer, which bounds its share of a core.

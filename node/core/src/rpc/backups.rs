@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use model::GroupId;
+use model::controller::Image;
 use raft::backup::{LogEnd, Progress};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -72,6 +73,26 @@ pub struct NodeCut {
     #[serde(default)]
     #[schema(value_type = Vec<u32>)]
     pub opening: BTreeSet<GroupId>,
+}
+
+impl NodeCut {
+    pub(crate) fn add_names(&mut self, image: &Image, is_applied: bool) {
+        self.names.insert(GroupId::CONTROLLER, "controller".to_owned());
+        for topic in image.topics.values() {
+            for (index, partition) in topic.partitions.iter().enumerate() {
+                let name = format!("{}-{index}", topic.name);
+                if is_applied {
+                    self.names.insert(partition.group, name);
+                } else if !self.names.contains_key(&partition.group) {
+                    self.unapplied_names.insert(partition.group, name);
+                }
+            }
+            let queue = image.queue_of_topic(topic.id);
+            if let Some(queue) = queue.filter(|queue| queue.made_topic && queue.spec.exclusive.is_some()) {
+                self.exclusive.insert(queue.partition_group);
+            }
+        }
+    }
 }
 
 /// A range of a Raft log.

@@ -5,12 +5,13 @@
 use model::assign::TopicPartition;
 use model::coordinator::Offset;
 use model::named::Report;
-use model::{GroupId, NodeId, TopicId};
+use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::backups::Frames;
 use super::channels::ConsumerKey;
+pub use super::charts::{ChartTarget, Point, Series, Span};
 use super::queues::{Peeked, SeekTo};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +230,13 @@ pub struct QueueCursorView {
     pub held: Vec<(ConsumerKey, usize)>,
 }
 
+impl QueueCursorView {
+    /// Returns how many unsettled messages `consumer` holds, or `None` if the leader does not know the consumer yet.
+    pub fn held_by(&self, consumer: ConsumerKey) -> Option<usize> {
+        self.held.iter().find(|(key, _)| *key == consumer).map(|(_, count)| *count)
+    }
+}
+
 /// A range of offsets in a queue's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Stretch {
@@ -278,44 +286,4 @@ pub struct HotKey {
 pub struct DeadLetterRoute {
     pub source: GroupId,
     pub target: GroupId,
-}
-
-/// What a history is about. When memory is short, earlier variants get it first.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum ChartTarget {
-    Cluster,
-    Group(String),
-    Queue(GroupId),
-    Topic(TopicId),
-}
-
-/// The period that a history covers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Span {
-    /// The last hour, in steps of 10 seconds.
-    #[default]
-    Hour,
-    /// The last 24 hours, in steps of 5 minutes.
-    Day,
-}
-
-/// A data point of a history, with the averages over one interval.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Point {
-    /// Records written per second.
-    pub written: f32,
-    /// Records consumed per second.
-    pub consumed: f32,
-    /// Records that are waiting for delivery or acknowledgement.
-    pub waiting: f32,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Series {
-    /// The time of the first point, in steps of the span since 1970.
-    pub first: i64,
-    pub points: Vec<Point>,
-    /// A node does not answer or has no memory left for this subject, or a figure was unknown within the span.
-    pub is_partial: bool,
 }

@@ -9,33 +9,10 @@ use tokio::task::JoinSet;
 
 use super::{Addresses, Error};
 use crate::config::{Config, ExtraListener, Extras};
+use crate::doors::{DoorContext, Doors};
 use crate::listening::Budget;
 use crate::rooms::Rooms;
 use crate::seams::{Listener, Net, Stop, Stream};
-use crate::tasks::Task;
-
-/// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
-pub type Door = fn(DoorContext) -> Task;
-
-/// What a door serves its clients with.
-pub struct DoorContext {
-    pub rooms: Rooms,
-    pub extras: Extras,
-    /// Each door has its own, so that publishers blocked by a full disk do not starve the other protocols.
-    pub budget: Budget,
-    pub listener: Box<dyn Listener>,
-    pub stop: Stop,
-}
-
-/// The doors that a program is built with. A listener without its door is closed at the start.
-#[derive(Clone, Copy, Default)]
-pub struct Doors {
-    pub admin: Option<Door>,
-    pub kafka: Option<Door>,
-    pub redis: Option<Door>,
-    pub nats: Option<Door>,
-    pub amqp: Option<Door>,
-}
 
 pub(super) struct Listeners {
     pub clients: ClientListeners,
@@ -138,23 +115,27 @@ async fn bind_one(
     Ok((listener, bound_to))
 }
 
-impl Doors {
-    pub(super) fn serve(self, listeners: ClientListeners, rooms: &Rooms, extras: &Extras, stop: &Stop) -> JoinSet<()> {
-        let mut serving = JoinSet::new();
-        for (name, door, listener) in [
-            ("admin listener", self.admin, Some(listeners.admin)),
-            ("kafka listener", self.kafka, Some(listeners.kafka)),
-            ("redis listener", self.redis, listeners.redis),
-            ("nats listener", self.nats, listeners.nats),
-            ("amqp listener", self.amqp, listeners.amqp),
-        ] {
-            let (Some(door), Some(listener)) = (door, listener) else { continue };
-            let bytes = rooms.config().limits.request_memory_bytes;
-            let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(rooms.fairness.clone());
-            let context =
-                DoorContext { rooms: rooms.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
-            serving.spawn(rooms.tasks.endless(name, door(context)));
-        }
-        serving
+pub(super) fn serve(
+    doors: Doors,
+    listeners: ClientListeners,
+    rooms: &Rooms,
+    extras: &Extras,
+    stop: &Stop,
+) -> JoinSet<()> {
+    let mut serving = JoinSet::new();
+    for (name, door, listener) in [
+        ("admin listener", doors.admin, Some(listeners.admin)),
+        ("kafka listener", doors.kafka, Some(listeners.kafka)),
+        ("redis listener", doors.redis, listeners.redis),
+        ("nats listener", doors.nats, listeners.nats),
+        ("amqp listener", doors.amqp, listeners.amqp),
+    ] {
+        let (Some(door), Some(listener)) = (door, listener) else { continue };
+        let bytes = rooms.config().limits.request_memory_bytes;
+        let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(rooms.fairness.clone());
+        let context =
+            DoorContext { rooms: rooms.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
+        serving.spawn(rooms.tasks.endless(name, door(context)));
     }
+    serving
 }

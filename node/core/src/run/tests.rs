@@ -19,6 +19,7 @@ use crate::access::{Caller, Permit};
 use crate::base::PartitionRef;
 use crate::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
 use crate::delivery::{PublishOptions, TrimRequest, TrimStrategy};
+use crate::doors::Door;
 use crate::log::AppendRequest;
 use crate::message::marked;
 use crate::queues::{ConsumerSpec, QueueEvent};

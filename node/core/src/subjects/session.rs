@@ -116,18 +116,17 @@ impl ReplyInbox {
     }
 }
 
-impl Interest {
-    fn bytes(&self) -> usize {
-        let group = if let Role::Member(group) = &self.role { group.len() } else { 0 };
-        TEXT_WEIGHT * (self.vhost.len() + self.subject.len() + group) + WORD_BYTES * self.subject.split('.').count()
-    }
+fn interest_bytes(interest: &Interest) -> usize {
+    let group = if let Role::Member(group) = &interest.role { group.len() } else { 0 };
+    TEXT_WEIGHT * (interest.vhost.len() + interest.subject.len() + group)
+        + WORD_BYTES * interest.subject.split('.').count()
 }
 
 impl Drop for SubjectSubscription {
     fn drop(&mut self) {
         self.subjects.change(|state| {
             state.table.remove(&self.interest, self.id);
-            state.own_bytes -= self.interest.bytes();
+            state.own_bytes -= interest_bytes(&self.interest);
             state.count_own(&self.interest, -1);
         });
         self.subjects.metrics.traffic.subjects.subscriptions.dec();
@@ -198,14 +197,17 @@ impl SubjectSession {
         let role = group.map_or(Role::Subscriber, |group| Role::Member(group.to_owned()));
         let interest = Arc::new(Interest { vhost: self.vhost.clone(), subject: subject.to_owned(), role });
 
-        let bytes =
-            self.bytes.clone().try_acquire_many_owned(interest.bytes() as u32).map_err(|_| SubjectError::TooMany)?;
+        let bytes = self
+            .bytes
+            .clone()
+            .try_acquire_many_owned(interest_bytes(&interest) as u32)
+            .map_err(|_| SubjectError::TooMany)?;
         let id = self.subjects.new_id();
         self.subjects.change(|state| {
-            if state.own_bytes + interest.bytes() > SUBSCRIPTIONS_BYTES_MAX {
+            if state.own_bytes + interest_bytes(&interest) > SUBSCRIPTIONS_BYTES_MAX {
                 return Err(SubjectError::TooMany);
             }
-            state.own_bytes += interest.bytes();
+            state.own_bytes += interest_bytes(&interest);
             state.count_own(&interest, 1);
             let local =
                 Local { id, session: self.id, caller: self.caller.clone(), interest: interest.clone(), receiver };

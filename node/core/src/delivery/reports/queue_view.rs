@@ -32,13 +32,6 @@ pub struct QueueConsumer {
     pub client: String,
 }
 
-impl QueueCursorView {
-    /// Returns how many unsettled messages `consumer` holds, or `None` if the leader does not know the consumer yet.
-    pub fn held_by(&self, consumer: ConsumerKey) -> Option<usize> {
-        self.held.iter().find(|(key, _)| *key == consumer).map(|(_, count)| *count)
-    }
-}
-
 impl DeliveryReports {
     /// Requests the state of a queue's cursor from the leader, with up to `count` unsettled messages starting at offset
     /// `from`. The records are omitted, so the caller needs no read permission.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use model::controller::Image;
 use model::controller::topology::{Arguments, Policy, Queue, TypedRetry};
 
-use crate::base::Policies;
+use super::Policies;
 
 /// The effective arguments of a queue: its own merged with its policy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
