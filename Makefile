@@ -76,11 +76,12 @@ check: rocksdb lint
 	cargo test --locked --quiet $(PRODUCT) --test tidy
 
 # The tests inside the crates: no process is started, and no client is needed.
-# P=core builds and tests one package, named by its directory.
-PACKAGE = $(if $(wildcard node/$(P)/Cargo.toml),flotilla-$(P),$(P))
+# P=delivery builds and tests one package, named by its directory. P=core names the eight crates of the server.
+DIRECTORIES = $(patsubst core,base cluster groups delivery archive queues services server,$(P))
+PACKAGES = $(foreach name,$(DIRECTORIES),$(if $(wildcard node/$(name)/Cargo.toml),flotilla-$(name),$(name)))
 unit: rocksdb
 	@deploy/bootstrap unit
-	@deploy/test $@ "$(T)" $(if $(P),$(PACKAGE))
+	@deploy/test $@ "$(T)" $(PACKAGES)
 
 # Each of these ends with what it ran and what it left out. T=groups:: runs only the tests whose names contain that text.
 # test: the unit tests, a real client of each protocol, a rebalance, kills under load and the README's commands.

@@ -6,15 +6,18 @@
 pub mod cli;
 pub mod run;
 
+pub use node_archive::backup;
+pub use node_base::{config, message, metrics, peer, router, rpc, seams, tasks, telemetry};
 #[cfg(feature = "rocks")]
 pub use node_cli::{bench, client};
-pub use node_core::{
-    access, actors, archive, backup, base, cluster, config, delivery, delivery as cursors, groups, keys, listening,
-    log, message, metrics, mirrors, monitor, peer, queues, recovery, rooms, router, rpc, seams, shares, subjects,
-    tasks, telemetry,
-};
+pub use node_cluster::{access, listening, log};
+pub use node_delivery::mirrors;
+pub use node_queues::{keys, shares, subjects};
+pub use node_server::actors;
+pub use node_services::{monitor, recovery, rooms};
 pub use run::{Addresses, DOORS, Error, Node, run};
 pub use {
-    node_admin as admin, node_amqp as amqp, node_console as console, node_kafka as kafka, node_nats as nats,
-    node_redis as redis,
+    node_admin as admin, node_amqp as amqp, node_archive as archive, node_base as base, node_cluster as cluster,
+    node_console as console, node_delivery as delivery, node_delivery as cursors, node_groups as groups,
+    node_kafka as kafka, node_nats as nats, node_queues as queues, node_redis as redis,
 };

@@ -2,11 +2,11 @@
 use std::net::SocketAddr;
 
 use model::GroupId;
-use node_core::Doors;
-use node_core::config::{Config, Extras};
-use node_core::rooms::Rooms;
-use node_core::seams::Seams;
-pub use node_core::{Addresses, Error};
+use node_base::config::{Config, Extras};
+use node_base::seams::Seams;
+pub use node_server::{Addresses, Error};
+use node_services::Doors;
+use node_services::rooms::Rooms;
 
 pub const DOORS: Doors = Doors {
     admin: Some(|context| node_admin::door(context, node_console::routes())),
@@ -24,8 +24,8 @@ pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -
     Node::start(config, seams).await?.run_until(stop).await
 }
 
-/// A node that runs; [`node_core::Node`] describes its methods. Dropping it without [`Node::stop`] is a crash.
-pub struct Node(node_core::Node);
+/// A node that runs; [`node_server::Node`] describes its methods. Dropping it without [`Node::stop`] is a crash.
+pub struct Node(node_server::Node);
 
 impl Node {
     pub async fn start(config: Config, seams: Seams) -> Result<Self, Error> {
@@ -34,7 +34,7 @@ impl Node {
 
     /// Like [`Self::start`], with certificate files, a fixed token, or listeners for Redis and NATS.
     pub async fn start_with(config: Config, extras: impl Into<Extras>, seams: Seams) -> Result<Self, Error> {
-        node_core::Node::start(config, extras.into(), seams, DOORS).await.map(Self)
+        node_server::Node::start(config, extras.into(), seams, DOORS).await.map(Self)
     }
 
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {

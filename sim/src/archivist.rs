@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use model::{GroupId, NodeId};
-use node_core::access::Caller;
-use node_core::backup::{Backups, ChosenReplica, NodeCut};
+use node_archive::backup::{Backups, ChosenReplica, NodeCut};
+use node_cluster::access::Caller;
 use parking_lot::Mutex;
 use raft::backup::Frame;
 use rand::rngs::SmallRng;

@@ -7,6 +7,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_base::config::units::{Raw, Setting};
+use node_base::config::users::Users;
+use node_base::config::{
+    Amqp, ArchiveConfig, ArchivePlace, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis,
+    Secret, Storage,
+};
+use node_base::seams::formats::Formats;
+use node_base::seams::{EngineFactory, Seams};
+use node_services::rooms::Rooms;
+
 use crate::clock::SimClock;
 use crate::issuers::SimIssuers;
 use crate::kernel::{self, Call, SimNet};
@@ -14,15 +24,6 @@ use crate::net::Network;
 use crate::objects::SimObjects;
 use crate::plan::{ADMIN_PORT, AMQP_PORT, KAFKA_PORT, NATS_PORT, NODES, PEER_PORT, Password, REDIS_PORT, host};
 use crate::process::{Order, Process};
-use node_core::config::units::{Raw, Setting};
-use node_core::config::users::Users;
-use node_core::config::{
-    Amqp, ArchiveConfig, ArchivePlace, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis,
-    Secret, Storage,
-};
-use node_core::rooms::Rooms;
-use node_core::seams::formats::Formats;
-use node_core::seams::{EngineFactory, Seams};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 

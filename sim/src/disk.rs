@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{GroupId, ReplicaId};
-use node_core::config;
-use node_core::seams::EngineFactory;
+use node_base::config;
+use node_base::seams::EngineFactory;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

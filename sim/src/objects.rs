@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use node_core::archive::Archive;
-use node_core::config::{self, ArchiveConfig};
-use node_core::seams::{EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_archive::Archive;
+use node_base::config::{self, ArchiveConfig};
+use node_base::seams::{EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

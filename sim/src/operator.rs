@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::time::Duration;
 
+use node_cluster::access::Caller;
+use node_cluster::{ClusterAdmin, FeatureChange, NotBegun};
+use node_services::rooms::Rooms;
+
 use crate::checker::operations_finish::operations_deadline;
 use crate::fault::Fault;
 use crate::plan::{GRACE, heal_time};
@@ -13,9 +17,6 @@ use futures::future::{BoxFuture, FutureExt};
 use model::controller::{OperationState, STORAGE_VERSION};
 use model::level::Level;
 use model::{NodeId, PartitionIndex};
-use node_core::access::Caller;
-use node_core::cluster::{ClusterAdmin, FeatureChange, NotBegun};
-use node_core::rooms::Rooms;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_services::rooms::Rooms;
+
 use crate::checker::committed_stays::CommittedStays;
 use crate::checker::leader_per_term::{self, LeaderPerTerm};
 use crate::checker::members_intersect::MembersIntersect;
@@ -27,7 +29,6 @@ use crate::plan::{GRACE, LEDGER, LEDGER_BYTES, heal_time};
 use model::controller::Image;
 use model::partition::PartitionMachine;
 use model::{GroupId, ReplicaId};
-use node_core::rooms::Rooms;
 use raft::{Group, Mark};
 use tokio::sync::watch;
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use model::GroupId;
-use node_core::config::{Config, Extras};
-use node_core::rooms::Rooms;
-use node_core::seams::Seams;
-use node_core::{Doors, Node};
+use node_base::config::{Config, Extras};
+use node_base::seams::Seams;
+use node_server::Node;
+use node_services::Doors;
+use node_services::rooms::Rooms;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;

@@ -12,6 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use node_base::seams::formats::Formats;
+use node_cluster::access::Permit;
+use node_services::rooms::Rooms;
+
 use crate::administrator::Administrator;
 use crate::archiving::{ArchiveOperator, Scene};
 use crate::archivist::Archivist;
@@ -42,9 +46,6 @@ use crate::workload::{self, SharedHistory};
 use crate::{checker, operator, panics};
 use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
 use model::{GroupId, NodeId};
-use node_core::access::Permit;
-use node_core::rooms::Rooms;
-use node_core::seams::formats::Formats;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;

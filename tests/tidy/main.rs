@@ -4,11 +4,11 @@
 mod arrows;
 mod budgets;
 mod circles;
-mod doors;
 mod golden;
 mod imports;
 mod methods;
 mod parameters;
+mod permits;
 mod seeds;
 mod spawns;
 mod tree;
@@ -27,10 +27,10 @@ const LAWS: &[Law] = &[
     ("parameters are not tuples", parameters::tuples),
     ("nothing is left for later", budgets::leftovers),
     ("unsafe code is walled in", budgets::unsafe_code),
-    ("crates depend along the arrows", arrows::crates),
+    ("crates depend only on lower layers", arrows::crates),
     ("our crates compile fast in the profile dev", arrows::profiled),
-    ("rooms of node import along the arrows", arrows::rooms),
-    ("doors pass the checks of the rooms", doors::reach),
+    ("modules import only from lower layers", arrows::modules),
+    ("protocols reach data only with a permit", permits::required),
     ("no files import each other in a circle", circles::files),
     ("background tasks are watched", spawns::watched),
     ("owned dependencies stay with their owner", arrows::owners),

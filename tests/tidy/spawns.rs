@@ -11,18 +11,19 @@ const SPAWNS: &[(&str, &[&str])] = &[
 ];
 /// The partition actor wraps `restartable` in its own `task`.
 const WATCHES: &[&str] = &[".endless(", ".finite(", ".restartable(", "self.task("];
-const NOT_THE_SERVER: &[&str] = &["node/cli/", "node/embedded/"];
+const NOT_THE_SERVER: &[&str] =
+    &["node/bench/", "node/cli/", "node/client/", "node/embedded/", "node/migrate/", "node/tools/"];
 
 /// A file, how many of its spawns have no watch beside them, and who notices when these end.
 const NOTICED: &[(&str, usize, &str)] = &[
-    ("node/core/src/actors.rs", 1, "the task 'root actor' waits for the root"),
+    ("node/server/src/actors.rs", 1, "the task 'root actor' waits for the root"),
     ("node/admin/src/management/import.rs", 1, "the request that began the import joins it"),
     ("node/amqp/src/connection.rs", 1, "the connection joins its channels"),
-    ("node/core/src/archive/in_flight.rs", 1, "the upload or download that started the transfer joins it"),
-    ("node/core/src/cluster/control.rs", 1, "the proposer joins it"),
-    ("node/core/src/listening.rs", 2, "the client's connection closes"),
-    ("node/core/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),
-    ("node/core/src/delivery/supervisor.rs", 1, "`Delivery::work` has watched what the supervisor receives"),
+    ("node/archive/src/archive/in_flight.rs", 1, "the upload or download that started the transfer joins it"),
+    ("node/cluster/src/cluster/control.rs", 1, "the proposer joins it"),
+    ("node/cluster/src/listening.rs", 2, "the client's connection closes"),
+    ("node/base/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),
+    ("node/delivery/src/supervisor.rs", 1, "`Delivery::work` has watched what the supervisor receives"),
     ("raft/src/group.rs", 1, "`status::watch` catches its own panic"),
     ("raft/src/snapshot/install.rs", 1, "the leader's request joins it"),
     ("raft/src/tasks.rs", 2, "this is the watch"),

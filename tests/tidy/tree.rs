@@ -34,9 +34,6 @@ const ROOT: &[&str] = &[
     "wire",
 ];
 
-/// The rooms that share the crate of the command line.
-pub const ROOMS_OF_CLI: &[&str] = &["bench", "client"];
-
 /// One tracked Rust source file.
 pub struct Source {
     /// Path from the root of the repository.
@@ -56,14 +53,6 @@ impl Source {
         let path = self.path.strip_prefix("node/").filter(|below| below.contains("/src/")).unwrap_or(&self.path);
         let names = path.trim_end_matches(".rs").split('/');
         names.filter(|name| !["src", "lib", "mod"].contains(name)).map(str::to_owned).collect()
-    }
-
-    /// The room of the core, or the leaf, that this file belongs to.
-    fn room(&self) -> Option<&str> {
-        let (package, inside) = self.path.strip_prefix("node/")?.split_once("/src/")?;
-        let module = inside.split(['/', '.']).next()?;
-        let is_room = package == "core" || (package == "cli" && ROOMS_OF_CLI.contains(&module));
-        Some(if is_room { module } else { package })
     }
 
     /// Test code has no line budget for functions.
@@ -109,9 +98,18 @@ impl Tree {
         self.sources.iter().filter(|source| source.path.contains("/src/") && !is_test(source)).collect()
     }
 
-    /// The sources of a room or a leaf, without its tests.
-    pub fn room(&self, name: &str) -> Vec<&Source> {
-        self.select(name, |source| source.room() == Some(name))
+    /// The sources of a top-level module of the crate in the directory `package`, without its tests.
+    pub fn module(&self, package: &str, name: &str) -> Vec<&Source> {
+        let path = format!("{package}/src/{name}");
+        self.select(&path, |source| source.path.strip_prefix(&path).is_some_and(|rest| rest.starts_with(['/', '.'])))
+    }
+
+    /// Whether the crate in the directory `package` depends on that in `other`, outside its tests.
+    pub fn depends_on(&self, package: &str, other: &str) -> bool {
+        let manifest = self.text(&format!("{package}/Cargo.toml"));
+        let section = manifest.split("\n[").find(|section| section.starts_with("dependencies]")).unwrap_or_default();
+        let names = [other.replace('/', "-"), other.replace("node/", "flotilla-")];
+        section.lines().filter_map(|line| line.split(['.', '=', ' ']).next()).any(|name| names.contains(&name.into()))
     }
 
     /// The sources below a folder, without its tests.
@@ -147,6 +145,11 @@ fn files_not_ignored(root: &Path) -> Vec<String> {
 fn read(root: &Path, path: &str) -> Source {
     let text = std::fs::read_to_string(root.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
     Source::parse(path, &text)
+}
+
+/// Whether `text` has `code`, and not only as the start of a longer name.
+pub fn has_code(text: &str, code: &str) -> bool {
+    text.split(code).skip(1).any(|rest| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_'))
 }
 
 /// Whether `item` is marked `#[cfg(test)]`.

@@ -5,9 +5,9 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::security::{ANY, Acl, Asker, Authorization, Kind, Operation, Resource, SecurityChange};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::Caller;
-use node_core::cluster::{Decision, MissingRight};
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_cluster::{Decision, MissingRight};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::archive::{ArchiveStatus, ArchiverError, RoundTicket};
-use node_core::rooms::Rooms;
+use node_archive::{ArchiveStatus, ArchiverError, RoundTicket};
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use utoipa::ToSchema;

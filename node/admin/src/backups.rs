@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::GroupId;
-use node_core::access::Caller;
-use node_core::backup::{BackupError, Indexes, NodeCut};
-use node_core::rooms::Rooms;
+use node_archive::backup::{BackupError, Indexes, NodeCut};
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 

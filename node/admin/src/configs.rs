@@ -2,9 +2,9 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::cluster::{FeatureChange, FeatureReport, Setting, SettingChanged, SettingsChange};
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_cluster::{FeatureChange, FeatureReport, Setting, SettingChanged, SettingsChange};
+use node_services::rooms::Rooms;
 
 use super::problem::{InBody, Problem};
 

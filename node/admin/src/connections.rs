@@ -2,9 +2,9 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::cluster::{ClientReport, ClientScope};
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_cluster::{ClientReport, ClientScope};
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::IntoParams;
 

@@ -2,8 +2,8 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::cluster::{GroupReport, NodeReport, PartitionReport};
-use node_core::rooms::Rooms;
+use node_cluster::{GroupReport, NodeReport, PartitionReport};
+use node_services::rooms::Rooms;
 
 use super::problem::Problem;
 use super::views;

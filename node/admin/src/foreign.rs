@@ -8,7 +8,7 @@ use axum::http::uri::{Authority, Uri};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 
 use super::management::ApiError;
 use super::problem::Problem;

@@ -3,8 +3,8 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::security::{Grant, GrantPlace, SecurityChange};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::Caller;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

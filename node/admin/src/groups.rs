@@ -3,12 +3,12 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::ConfigResource;
-use node_core::access::{Caller, Delete, GroupName, Read};
-use node_core::base::Gathered;
-use node_core::cluster::SettingChanged;
-use node_core::config::units::Whence;
-use node_core::groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
-use node_core::rooms::Rooms;
+use node_base::Gathered;
+use node_base::config::units::Whence;
+use node_cluster::SettingChanged;
+use node_cluster::access::{Caller, Delete, GroupName, Read};
+use node_groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
-use node_core::access::{Access, AccessError, AccessKind, Caller, PasswordSource, Principal, RequiredAccess};
+use node_cluster::access::{Access, AccessError, AccessKind, Caller, PasswordSource, Principal, RequiredAccess};
 
 use super::budget::{self, Budget};
 use super::listener::{LABEL, Peer};

@@ -3,10 +3,10 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::{GroupId, NodeId, PartitionIndex};
-use node_core::access::Caller;
-use node_core::base::PartitionRef;
-use node_core::cluster::{Quorum, TransferError, await_news};
-use node_core::rooms::Rooms;
+use node_base::PartitionRef;
+use node_cluster::access::Caller;
+use node_cluster::{Quorum, TransferError, await_news};
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 

@@ -49,10 +49,10 @@ use std::io;
 
 use axum::Router;
 use futures::FutureExt;
-use node_core::DoorContext;
-use node_core::rooms::Rooms;
-use node_core::seams::{Listener, Stop};
-use node_core::tasks::Task;
+use node_base::seams::{Listener, Stop};
+use node_base::tasks::Task;
+use node_services::DoorContext;
+use node_services::rooms::Rooms;
 
 pub use gathered::INCOMPLETE;
 use listener::Peer;
@@ -67,7 +67,7 @@ pub use {
     users::{UserChanged, UserReport},
 };
 
-/// The admin port's entry of [`node_core::Doors`], given the routes of the console.
+/// The admin port's entry of [`node_services::Doors`], given the routes of the console.
 pub fn door(context: DoorContext, console: Router<Rooms>) -> Task {
     Box::pin(async move {
         if let Err(error) = serve(context.rooms, console, context.listener, context.stop).await {

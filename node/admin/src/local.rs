@@ -5,8 +5,8 @@ use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::ConnectInfo;
 use axum::http::{Request, header};
-use node_core::access::Caller;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use tower_service::Service;
 
 use super::listener::Peer;

@@ -30,8 +30,8 @@ use axum::routing::{any, delete, get, post, put};
 use axum::{Extension, Router};
 use model::NodeId;
 use model::controller::security::Role;
-use node_core::access::{AccessKind, RequiredAccess};
-use node_core::rooms::Rooms;
+use node_cluster::access::{AccessKind, RequiredAccess};
+use node_services::rooms::Rooms;
 
 pub use refusal::ApiError;
 

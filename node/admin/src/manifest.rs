@@ -2,9 +2,9 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::manifest::{self, ApplyReport, ApplyRequest, ManifestExport};
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::manifest::{self, ApplyReport, ApplyRequest, ManifestExport};
+use node_services::rooms::Rooms;
 
 use super::problem::{InBody, Problem};
 

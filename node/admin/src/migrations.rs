@@ -1,15 +1,15 @@
-//! The routes of `flotilla migrate`. `node_core::migrations` documents their requests and responses.
+//! The routes of `flotilla migrate`. `node_services::migrations` documents their requests and responses.
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::migrations::{
+use node_cluster::access::Caller;
+use node_services::migrations::{
     self, Migration, MigrationError, MigrationList, MigrationRequest, ProgressRequest, StepResult,
 };
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;

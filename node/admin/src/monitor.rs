@@ -5,10 +5,10 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::Caller;
-use node_core::base::Gathered;
-use node_core::monitor::{Backlog, ChartTarget, ConsumerList, ConsumerStatus, Finding, Point, Severity, Span};
-use node_core::rooms::Rooms;
+use node_base::Gathered;
+use node_cluster::access::Caller;
+use node_services::monitor::{Backlog, ChartTarget, ConsumerList, ConsumerStatus, Finding, Point, Severity, Span};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

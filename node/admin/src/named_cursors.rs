@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::{AlterConfigs, Caller, Delete, Describe, Read};
-use node_core::delivery::{
+use node_cluster::access::{AlterConfigs, Caller, Delete, Describe, Read};
+use node_delivery::{
     CursorAddress, CursorError, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport, SeekTo,
 };
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 

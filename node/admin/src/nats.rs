@@ -8,10 +8,10 @@ use axum::http::HeaderValue;
 use axum::response::{IntoResponse, Response};
 use model::controller::topology::DEFAULT_VHOST;
 use model::stream::{Delivered, Usage};
-use node_core::metrics::ListenerLabel;
-use node_core::monitor::{CountedConsumer, StreamStatus};
-use node_core::rooms::Rooms;
-use node_core::subjects::{NATS_VERSION, server_name, time_text};
+use node_base::metrics::ListenerLabel;
+use node_queues::subjects::{NATS_VERSION, server_name, time_text};
+use node_services::monitor::{CountedConsumer, StreamStatus};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

@@ -3,9 +3,9 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::NodeId;
-use node_core::access::Caller;
-use node_core::cluster::await_news;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_cluster::await_news;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 

@@ -11,12 +11,11 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::balance::Risk;
 use model::controller::{self, Code, TopologyError};
-use node_core::access;
-use node_core::base::{self, AskError};
-use node_core::cluster::{NotBegun, NotSecured, NotSet, TransferError};
-use node_core::groups::NotRebalanced;
-use node_core::manifest::ApplyError;
-use node_core::queues::TopologyFailure;
+use node_base::AskError;
+use node_cluster::{NotBegun, NotSecured, NotSet, TransferError, access};
+use node_groups::NotRebalanced;
+use node_queues::TopologyFailure;
+use node_services::manifest::ApplyError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -138,12 +137,12 @@ fn cause(risk: &Risk) -> String {
     format!("{topic}-{index}: {left} in-sync replica(s) would remain, but {needed} are required")
 }
 
-impl From<base::Error> for Problem {
-    fn from(error: base::Error) -> Self {
+impl From<node_base::Error> for Problem {
+    fn from(error: node_base::Error) -> Self {
         let status = match &error {
-            base::Error::UnknownPartition => StatusCode::NOT_FOUND,
-            base::Error::Rejected(_) => StatusCode::CONFLICT,
-            base::Error::Busy => StatusCode::TOO_MANY_REQUESTS,
+            node_base::Error::UnknownPartition => StatusCode::NOT_FOUND,
+            node_base::Error::Rejected(_) => StatusCode::CONFLICT,
+            node_base::Error::Busy => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())

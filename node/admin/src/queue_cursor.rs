@@ -2,9 +2,9 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::delivery::require_cursor;
-use node_core::queues::{PEEK_MAX, QueueConsumer, Stretch};
-use node_core::rooms::Rooms;
+use node_delivery::require_cursor;
+use node_queues::{PEEK_MAX, QueueConsumer, Stretch};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::{DEFAULT_VHOST, Queue};
-use node_core::access::{Action, Caller, Permit, Read, Write};
-use node_core::queues::{
+use node_cluster::access::{Action, Caller, Permit, Read, Write};
+use node_queues::{
     ConsumeError, EntryPage, EntryQuery, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed,
 };
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 

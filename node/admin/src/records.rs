@@ -3,10 +3,10 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::GroupId;
-use node_core::access::{Caller, Read};
-use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{LabelledRecord, LogState, RecordFilter, ReplicaState, Search, SearchError, Tail};
-use node_core::rooms::Rooms;
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::access::{Caller, Read};
+use node_cluster::log::{LabelledRecord, LogState, RecordFilter, ReplicaState, Search, SearchError, Tail};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 

@@ -3,9 +3,9 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::recovery::{PlanError, RecoveryError, RecoveryReport, RecoveryRequest};
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::recovery::{PlanError, RecoveryError, RecoveryReport, RecoveryRequest};
+use node_services::rooms::Rooms;
 
 use super::problem::{InBody, Problem};
 

@@ -7,22 +7,21 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::get;
 use axum::{Json, Router};
 use model::controller::security::Role;
-use node_core::access::{AccessKind, RequiredAccess};
-use node_core::manifest::{APPLY_ACCESS, EXPORT_ACCESS};
-use node_core::migrations::{MIGRATE_ACCESS, STEPS_BYTES_MAX};
-use node_core::recovery::RECOVER_ACCESS;
-use node_core::rooms::Rooms;
+use node_cluster::access::{AccessKind, RequiredAccess};
+use node_services::manifest::{APPLY_ACCESS, EXPORT_ACCESS};
+use node_services::migrations::{MIGRATE_ACCESS, STEPS_BYTES_MAX};
+use node_services::recovery::RECOVER_ACCESS;
+use node_services::rooms::Rooms;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::guard::{self, Guard};
 use super::problem::Problem;
-use super::{acls, backups, configs, describe, foreign, grants, groups, leaders, listener, management, monitor, nodes};
-use super::{archive, connections, manifest, migrations, quotas, recovery, tokens};
 use super::{
-    named_cursors, nats, operations, queue_cursor, queues, records, restores, security, send, status, topics, topology,
-    transactions, users,
+    acls, archive, backups, configs, connections, describe, foreign, grants, groups, leaders, listener, management,
+    manifest, migrations, monitor, named_cursors, nats, nodes, operations, queue_cursor, queues, quotas, records,
+    recovery, restores, security, send, status, tokens, topics, topology, transactions, users,
 };
 
 type Group = OpenApiRouter<Rooms>;

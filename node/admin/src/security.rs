@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::NodeId;
 use model::controller::security::Authorization;
-use node_core::access::Caller;
-use node_core::cluster::{SecuritySwitch, SwitchChange};
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_cluster::{SecuritySwitch, SwitchChange};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -5,11 +5,11 @@ use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use model::invariants::{self, InvariantId};
-use node_core::delivery::{CursorFigures, NamedCursorReport, ReportDepth};
-use node_core::groups::ConsumerGroup;
-use node_core::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, GroupLabel, LagLabel, QueueRow};
-use node_core::queues::QueueStats;
-use node_core::rooms::Rooms;
+use node_base::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, GroupLabel, LagLabel, QueueRow};
+use node_delivery::{CursorFigures, NamedCursorReport, ReportDepth};
+use node_groups::ConsumerGroup;
+use node_queues::QueueStats;
+use node_services::rooms::Rooms;
 use tokio::time::Instant;
 
 /// Counts a request and its seconds by route, so that clients cannot make up labels.

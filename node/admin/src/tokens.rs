@@ -3,8 +3,8 @@
 
 use axum::Json;
 use axum::extract::State;
-use node_core::access::{Access, TokenRefusal};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Access, TokenRefusal};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::{ConfigResource, NewTopic, Source, Topic};
-use node_core::access::Caller;
-use node_core::cluster::{SettingChanged, random_topic_id};
-use node_core::config::units::kafka_setting;
-use node_core::rooms::Rooms;
+use node_base::config::units::kafka_setting;
+use node_cluster::access::Caller;
+use node_cluster::{SettingChanged, random_topic_id};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -3,12 +3,12 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::Caller;
-use node_core::queues::{
+use node_cluster::access::Caller;
+use node_queues::{
     BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
     Streams, VhostReport,
 };
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 

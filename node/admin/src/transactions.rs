@@ -2,10 +2,10 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::groups::{NotAborted, TransactionFilter, TransactionReport};
-use node_core::monitor::HeldPartition;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_groups::{NotAborted, TransactionFilter, TransactionReport};
+use node_services::monitor::HeldPartition;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::IntoParams;
 

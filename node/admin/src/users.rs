@@ -4,8 +4,8 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::security::{Password, Presence, Role, SecurityChange, User, UserChange};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::{Caller, UserIdentities, passwords};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Caller, UserIdentities, passwords};
+use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -5,13 +5,13 @@ use model::NodeId;
 use model::balance::{Load, Move, Plan, Risk, Stay};
 use model::controller::Topic;
 use model::controller::operations::MoveState;
-use node_core::cluster::{Difference, DrainPlan, NodeReport};
-use node_core::monitor::FindingKind;
+use node_cluster::{Difference, DrainPlan, NodeReport};
+use node_services::monitor::FindingKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub use node_core::monitor::{Finding, Severity};
-use node_core::rooms::Rooms;
+pub use node_services::monitor::{Finding, Severity};
+use node_services::rooms::Rooms;
 
 /// A summary of the cluster.
 #[derive(Deserialize, Serialize, ToSchema)]

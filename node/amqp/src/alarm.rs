@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use node_core::base::DiskQuotaReached;
-use node_core::cluster::RegisteredConnection;
+use node_base::DiskQuotaReached;
+use node_cluster::RegisteredConnection;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use wire::amqp::method::{Method, basic, connection};

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use node_core::listening::{ConnectionBudget, RequestPermit};
-use node_core::queues::publication::{BODY_BYTES_MAX, PublishEnvelope};
+use node_cluster::listening::{ConnectionBudget, RequestPermit};
+use node_queues::publication::{BODY_BYTES_MAX, PublishEnvelope};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use wire::amqp::method::basic;
@@ -208,10 +208,10 @@ impl Body {
 
 #[cfg(test)]
 mod tests {
+    use node_cluster::listening::Budget;
     use wire::amqp::{Properties, frame};
 
     use super::*;
-    use node_core::listening::Budget;
 
     const FRAME_BYTES: usize = 4096;
 

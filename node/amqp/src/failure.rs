@@ -1,6 +1,6 @@
 //! Why a channel or a connection is closed, in the protocol's words. The code decides which of the two it is.
 
-use node_core::access::Forbidden;
+use node_cluster::access::Forbidden;
 use wire::amqp::{Method, ReplyCode, ShortStr, method};
 
 /// An error as the client receives it.

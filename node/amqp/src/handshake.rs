@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::controller::security::Resource;
-use node_core::access::{AccessError, Caller, Read};
-use node_core::cluster::RegisteredConnection;
-use node_core::queues::RABBITMQ_VERSION;
+use node_cluster::RegisteredConnection;
+use node_cluster::access::{AccessError, Caller, Read};
+use node_queues::RABBITMQ_VERSION;
 use tokio::io::AsyncRead;
 use wire::amqp::method::{Method, connection};
 use wire::amqp::{Frame, Kind, Table, TableBuilder, Value, frame};

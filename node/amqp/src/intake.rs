@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use node_core::access::Rate;
-use node_core::delivery::AnswerDelay;
+use node_cluster::access::Rate;
+use node_delivery::AnswerDelay;
 use tokio::io::AsyncRead;
 use tokio::time::{Instant, sleep, timeout_at};
 use wire::amqp::method::{Method, basic};

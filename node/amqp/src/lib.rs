@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::controller::topology::Queue;
-use node_core::DoorContext;
-use node_core::access::Access;
-use node_core::base::Base;
-use node_core::cluster::Cluster;
-use node_core::listening::{Budget, ClientListener};
-use node_core::metrics::{ListenerLabel, Metrics};
-use node_core::queues::Queues;
-use node_core::seams::{Listener, Stop};
-use node_core::tasks::Task;
+use node_base::Base;
+use node_base::metrics::{ListenerLabel, Metrics};
+use node_base::seams::{Listener, Stop};
+use node_base::tasks::Task;
+use node_cluster::Cluster;
+use node_cluster::access::Access;
+use node_cluster::listening::{Budget, ClientListener};
+use node_queues::Queues;
+use node_services::DoorContext;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 mod alarm;
@@ -58,7 +58,7 @@ impl Deref for Rooms {
     }
 }
 
-/// This protocol's entry of [`node_core::Doors`].
+/// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, budget, listener, stop, .. } = context;
     let rooms = Rooms { access: rooms.access, queues: rooms.queues, cluster: rooms.cluster };

@@ -2,7 +2,7 @@
 //! The password can be an OAuth token, which the client renews with connection.update-secret.
 
 use bytes::Bytes;
-use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal};
+use node_cluster::access::{Access, AccessError, Caller, PasswordSource, Principal};
 use wire::amqp::method::connection::StartOk;
 use wire::amqp::{Table, Value};
 use wire::sasl::Plain;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use node_core::listening::{WriteBuffer, WriteError};
+use node_cluster::listening::{WriteBuffer, WriteError};
 use tokio::io::AsyncWrite;
 use tokio::time::sleep;
 use wire::amqp::{ContentHeader, Method, RawProperties, frame};

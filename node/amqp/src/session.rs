@@ -7,10 +7,10 @@ use std::time::Duration;
 use model::TopicId;
 use model::controller::security::Resource;
 use model::controller::topology::{Owner, Queue};
-use node_core::access::{Action, Caller, Forbidden, Guarded, Permit, Throttle};
-use node_core::delivery::Acknowledgers;
-use node_core::message::envelope::FrameLimit;
-use node_core::message::is_marked;
+use node_base::message::envelope::FrameLimit;
+use node_base::message::is_marked;
+use node_cluster::access::{Action, Caller, Forbidden, Guarded, Permit, Throttle};
+use node_delivery::Acknowledgers;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 

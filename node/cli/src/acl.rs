@@ -1,7 +1,5 @@
 //! `flotilla acl ...`: Kafka's ACLs, the switch that puts ACLs and grants in force, and what they refuse.
 
-pub mod unmatched;
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -10,15 +8,15 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use model::controller::security::{ANY, Acl, Authorization, CLUSTER_NAME, Kind, Operation, USER_TYPE};
 use node_admin::{AclEntry, GrantEntry, SecurityReport};
-use node_core::cluster::{Decision, MissingRight};
-use node_core::monitor::Finding;
+use node_cluster::{Decision, MissingRight};
+use node_services::monitor::Finding;
+use node_tools::output::{Format, note, print, table, warn};
+use node_tools::{delete, get, post, segment};
 use serde::Serialize;
 use serde_json::json;
 
-use super::output::{Format, note, print, table, warn};
-use super::queue::absent;
-use super::security::say;
-use super::{delete, get, post, segment};
+use crate::queue::absent;
+use crate::security::say;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -247,7 +245,7 @@ async fn add(address: &str, format: Format, rule: &Rule, deny: bool) -> anyhow::
     for vhost in rule.streams_of.iter().filter(|vhost| *vhost != ANY) {
         absent::vhost(address, vhost).await;
     }
-    unmatched::warn_of(address, &acls).await;
+    node_tools::unmatched_acls::warn_of(address, &acls).await;
     if deny && !is_closed {
         warn("this ACL has no effect until you enable authorization with `flotilla acl mode closed`");
     }

@@ -13,15 +13,15 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Subcommand};
-use node_core::archive::{ArchiveStatus, RoundState, RoundTicket};
-use node_core::config::units::parse_duration;
-use node_core::monitor::{archive_findings, archive_lines};
+use node_archive::{ArchiveStatus, RoundState, RoundTicket};
+use node_base::config::units::parse_duration;
+use node_services::monitor::{archive_findings, archive_lines};
+use node_tools::output::{self, Format};
+use node_tools::{Response, http, terminal};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::backup::PARTIAL;
-use super::output::{self, Format};
-use super::{Response, http, terminal};
+use crate::backup::PARTIAL;
 use place::Place;
 
 const ROUTE: &str = "/v1/archive";

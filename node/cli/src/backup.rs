@@ -12,10 +12,10 @@ use anyhow::anyhow;
 use clap::Args;
 use futures::FutureExt;
 use indicatif::ProgressBar;
-use node_core::backup::{BackupFolder, CopyError, CopyEvent, CopyOptions, FolderSink, Manifest, copy_cluster};
+use node_archive::backup::{BackupFolder, CopyError, CopyEvent, CopyOptions, FolderSink, Manifest, copy_cluster};
 use parking_lot::Mutex;
 
-use super::{Admin, Output, output, terminal};
+use node_tools::{Admin, Output, output, terminal};
 use survey::AdminPorts;
 
 /// The exit code of a backup that lacks something.

@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use node_admin::views::{Cluster, Strings};
-use node_core::config::units::parse_duration;
-
-use super::get;
-use super::output::{Format, UNKNOWN, bytes, counted, list, pairs, print};
+use node_base::config::units::parse_duration;
+use node_tools::get;
+use node_tools::output::{Format, UNKNOWN, bytes, counted, list, pairs, print};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use clap::Command;
 use clap_complete::Shell;
+use node_tools::{grammar, output};
 use serde_json::Value;
-
-use super::{grammar, output};
 
 /// The first argument by which the hooks call the program; the words before the cursor follow.
 pub const HOOK: &str = "--complete";

@@ -5,12 +5,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use node_core::cluster::{ClientReport, NodeReport, UserTraffic};
-use node_core::seams::formats::V18;
+use node_base::seams::formats::V18;
+use node_cluster::{ClientReport, NodeReport, UserTraffic};
+use node_tools::output::{Format, bytes, known, print, time, warn};
+use node_tools::{delete, get, segment, terminal};
 use serde_json::{Value, json};
-
-use super::output::{Format, bytes, known, print, time, warn};
-use super::{delete, get, segment, terminal};
 
 /// The users, and the connections, that `top` shows.
 const BUSIEST: usize = 10;

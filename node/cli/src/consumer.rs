@@ -4,10 +4,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerStatus};
-
-use super::output::{UNKNOWN, known, print};
-use super::{Admin, Output, get, segment, terminal};
+use node_services::monitor::{ConsumedLog, ConsumerKind, ConsumerStatus};
+use node_tools::output::{UNKNOWN, known, print};
+use node_tools::{Admin, Output, get, segment, terminal};
 
 const HEAD: [&str; 11] =
     ["CONSUMER", "KIND", "LOG", "LOG-KIND", "VHOST", "MEMBERS", "WAITING", "IN-FLIGHT", "SECONDS", "DEAD", "LOST"];

@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::config::units::{SeekTo, Whence};
-use node_core::delivery::{
+use node_base::config::units::{SeekTo, Whence};
+use node_delivery::{
     CursorConsumer, CursorFigures, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport,
 };
+use node_tools::output::{Format, UNKNOWN, counted, known, note, pairs, print, table, time, warn};
+use node_tools::quantity::argument;
+use node_tools::{Admin, Output, delete, get, post, segment, terminal};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::output::{Format, UNKNOWN, counted, known, note, pairs, print, table, time, warn};
-use super::quantity::argument;
-use super::whence::{hint, understood, whence};
-use super::{Admin, Output, delete, get, post, segment, terminal};
+use crate::whence::{hint, understood, whence};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -296,7 +296,7 @@ async fn ls(at: At<'_>, stream: Option<String>) -> anyhow::Result<ExitCode> {
     print(at.format, &cursors, |all| terminal::table(head, &Vec::from_iter(all.iter().map(row)), &["RULES"]))?;
 
     if cursors.is_empty() {
-        super::queue::absent::vhost(at.address, at.vhost).await;
+        crate::queue::absent::vhost(at.address, at.vhost).await;
     }
     Ok(response.warn_of_lack())
 }

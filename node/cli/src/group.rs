@@ -9,18 +9,18 @@ use clap::{Args, Subcommand};
 use model::config::share::DEAD_LETTER_TOPIC;
 use model::config::{self, GROUP_KEYS};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::config::units::{SeekTo, Whence};
-use node_core::groups::{
+use node_base::config::units::{SeekTo, Whence};
+use node_client::{Client, ConfigChange, ConfigEntry};
+use node_groups::{
     ConsumerGroup, GroupMember, GroupState, OffsetMove, PartitionLag, Rebalanced, ShownGroup, ensure_no_members,
 };
+use node_tools::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
+use node_tools::quantity::{argument, kafka_settings};
+use node_tools::{Admin, Bootstrap, Output, client_of, get, post, segment};
 use serde::{Deserialize, Serialize};
 
-use super::output::{Format, UNKNOWN, counted, known, note, print, table, warn};
-use super::quantity::{argument, kafka_settings};
-use super::whence::{offsets, understood, whence};
-use super::{Admin, Bootstrap, Output, cursor, get, post, segment};
-use crate::client::{Client, ConfigChange, ConfigEntry};
-use crate::client_of;
+use crate::cursor;
+use crate::whence::{offsets, understood, whence};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -367,7 +367,7 @@ fn partition_table(group: &ConsumerGroup) -> String {
         partition_row::<8>(partition, &owner)
     };
     let head = ["PARTITION", "COMMITTED", "END", "LAG", "SECONDS", "GROWTH/S", "MEMBER", "HOST"];
-    super::terminal::table(head, &Vec::from_iter(group.partitions.iter().map(row)), &["GROWTH/S"])
+    node_tools::terminal::table(head, &Vec::from_iter(group.partitions.iter().map(row)), &["GROWTH/S"])
 }
 
 /// The records of a share group in one partition; `None` if its leader does not answer.
@@ -407,7 +407,7 @@ fn share_tables(group: &ConsumerGroup, counts: &[ShareCounts]) -> String {
 
     let member = |it: &GroupMember| [it.id.clone(), it.client_id.clone(), it.host.clone(), it.partitions.to_string()];
     let members = table(["MEMBER", "CLIENT", "HOST", "PARTITIONS"], &Vec::from_iter(group.members.iter().map(member)));
-    format!("{}\n{members}", super::terminal::table(head, &rows, &["GROWTH/S"]))
+    format!("{}\n{members}", node_tools::terminal::table(head, &rows, &["GROWTH/S"]))
 }
 
 fn share_configs(configs: &BTreeMap<String, String>) -> String {

@@ -4,10 +4,9 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use node_admin::views::LedBy;
+use node_tools::output::{Format, print};
+use node_tools::{post, segment};
 use serde_json::json;
-
-use super::output::{Format, print};
-use super::{post, segment};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

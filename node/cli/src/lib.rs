@@ -1,29 +1,19 @@
-//! The command line: noun, then verb; one file per noun, and `common` for what they share.
+//! The command line: noun, then verb; one file per noun, and `node_tools` for what they share.
 //! Owns parsing, the runtime of a command and its exit code.
 //! Tables for people, `-o json` for programs, errors on standard error with exit code 1 (2 for a bad command line).
 #![forbid(unsafe_code)]
 
 mod acl;
-mod apply;
 mod archive;
 mod backup;
-pub mod bench;
-pub mod check;
-pub mod client;
 pub mod cluster;
-mod common;
 mod completion;
 mod connection;
 mod consumer;
-mod context;
 mod cursor;
-pub mod dev;
 pub mod group;
-mod init;
 pub mod leader;
-mod migrate;
 pub mod node;
-pub mod operation;
 pub mod partition;
 mod policy;
 pub mod queue;
@@ -46,16 +36,16 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use node_core::Doors;
+use node_services::Doors;
+use node_tools::credentials::{self, Login};
+use node_tools::output::Format;
+use node_tools::{apply, context, grammar, init};
 
-use common::credentials::Login;
-pub use common::credentials::client_of;
-pub use common::output;
-use common::{credentials, discover, grammar, http, quantity, terminal};
-pub use context::Bootstrap;
-pub use http::{Response, delete, get, post, segment};
-use output::Format;
-pub use output::Output;
+pub use node_bench as bench;
+pub use node_client as client;
+pub use node_tools::{
+    Admin, Bootstrap, Output, Response, check, client_of, delete, dev, get, operation, output, post, segment,
+};
 
 /// Flotilla is a distributed queue cluster in one binary, for Kafka, RabbitMQ, Redis and NATS clients.
 #[derive(Debug, Parser)]
@@ -152,7 +142,7 @@ enum Command {
   flotilla restore backups/monday --topic orders --as orders-monday")]
     Restore(restore::Options),
     /// Move from a running Kafka, RabbitMQ, Redis or NATS: run, status, verify, cutover, rollback, abort, finish
-    Migrate(Box<migrate::Options>),
+    Migrate(Box<node_migrate::Options>),
     /// Benchmarks: produce, consume, e2e, idle, failover, rebalance, catch-up
     Bench(bench::Options),
     /// Saved cluster addresses and credentials: ls, add, use, rm
@@ -173,14 +163,6 @@ enum Command {
         #[arg(value_name = "DIRECTORY")]
         folder: PathBuf,
     },
-}
-
-/// How to reach a node's HTTP listener.
-#[derive(Clone, Debug, Args)]
-pub struct Admin {
-    /// Admin API addresses, comma-separated. The first node that is ready is used
-    #[arg(long, env = "FLOTILLA_ADMIN", default_value_t = context::admin(), global = true)]
-    pub admin: String,
 }
 
 /// A noun whose verbs use only the admin port, and share no further option.
@@ -310,7 +292,7 @@ fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
         Command::Archive(noun) => noun.run(archive::run),
         Command::Backup(options) => on_runtime(backup::run(options)),
         Command::Restore(options) => on_runtime(restore::run(options)),
-        Command::Migrate(options) => on_runtime(migrate::run(*options)),
+        Command::Migrate(options) => on_runtime(node_migrate::run(*options)),
         Command::Bench(options) => on_one_thread(bench::run(options)),
         Command::Context(options) => on_runtime(context::run(&options)),
         Command::Check(options) => check::run(&options),

@@ -7,13 +7,11 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use node_admin::views::{Begun, Leaving};
-use node_core::cluster::NodeReport;
+use node_cluster::NodeReport;
+use node_tools::init::add;
+use node_tools::output::{Format, print};
+use node_tools::{context, delete, get, operation, post};
 use serde_json::json;
-
-use super::init::add;
-use super::operation;
-use super::output::{Format, print};
-use super::{context, delete, get, post};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -5,13 +5,11 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::Subcommand;
 use node_admin::views::Begun;
-use node_core::cluster::PartitionReport;
+use node_cluster::PartitionReport;
+use node_tools::discover::Nodes;
+use node_tools::output::{Format, print};
+use node_tools::{get, operation, post, segment, terminal};
 use serde_json::json;
-
-use super::discover::Nodes;
-use super::operation;
-use super::output::{Format, print};
-use super::{get, post, segment, terminal};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

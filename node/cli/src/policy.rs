@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use model::controller::topology::{DEFAULT_VHOST, LogKind};
-use node_core::base::SPARED_BY_POLICY;
-use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
+use node_base::SPARED_BY_POLICY;
+use node_queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
+use node_tools::output::{counted, note, print, table, warn};
+use node_tools::quantity::{argument, arguments};
+use node_tools::{Admin, Output, delete, get, post, segment};
 use serde_json::{Value, json};
 
-use super::output::{counted, note, print, table, warn};
-use super::quantity::{argument, arguments};
-use super::queue::{absent, shown};
-use super::{Admin, Output, delete, get, post, segment};
+use crate::queue::{absent, shown};
 
 /// The most names of one kind in a line; `policy ls -o json` has all.
 const NAMES_SHOWN: usize = 10;

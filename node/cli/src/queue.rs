@@ -9,17 +9,16 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE};
-use node_core::delivery::NamedCursorReport;
-use node_core::monitor::HeldPartition;
-use node_core::queues::{
+use node_delivery::NamedCursorReport;
+use node_queues::{
     ArgumentsOf, BindingReport, DestinationKind, EntryForm, QueueCounts, QueueKind, QueueReport, QueueStats,
     QueueTraffic, STREAM_IN_NAME_ONLY, Values, config_in_words,
 };
+use node_services::monitor::HeldPartition;
+use node_tools::output::{Format, UNKNOWN, bytes, counted, note, pairs, print, table, warn};
+use node_tools::quantity::{argument, arguments};
+use node_tools::{Admin, Output, delete, get, post, segment};
 use serde_json::{Value, json};
-
-use super::output::{Format, UNKNOWN, bytes, counted, note, pairs, print, table, warn};
-use super::quantity::{argument, arguments};
-use super::{Admin, Output, delete, get, post, segment};
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -282,7 +281,7 @@ async fn ls(at: At<'_>) -> anyhow::Result<()> {
             "KIND",
             "ARGUMENTS",
         ];
-        super::terminal::table(head, &queues.iter().map(row).collect::<Vec<_>>(), &["TOPIC", "ARGUMENTS", "KIND"])
+        node_tools::terminal::table(head, &queues.iter().map(row).collect::<Vec<_>>(), &["TOPIC", "ARGUMENTS", "KIND"])
     })?;
 
     let silent = queues.iter().filter(|queue| queue.stats.is_none()).count();

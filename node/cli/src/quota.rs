@@ -6,14 +6,13 @@ use anyhow::{anyhow, ensure};
 use clap::{Args, Subcommand};
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
 use node_admin::{EntityNames, QuotaEntry};
-use node_core::config::units::{kafka_setting, rounded_bytes, show_quota};
+use node_base::config::units::{kafka_setting, rounded_bytes, show_quota};
+use node_tools::http::put;
+use node_tools::output::{Format, print, table, warn};
+use node_tools::quantity::argument;
+use node_tools::{Response, delete, get};
 use serde::de::DeserializeOwned;
 use serde_json::json;
-
-use super::http::put;
-use super::output::{Format, print, table, warn};
-use super::quantity::argument;
-use super::{Response, delete, get};
 
 const PATH: &str = "/v1/quotas";
 

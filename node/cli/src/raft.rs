@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use node_core::cluster::{GroupReport, Member, Quorum};
+use node_cluster::{GroupReport, Member, Quorum};
+use node_tools::output::{Format, known, list, print, table};
+use node_tools::{get, terminal};
 
-use super::leader::transfer;
-use super::output::{Format, known, list, print, table};
-use super::{get, terminal};
+use crate::leader::transfer;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -4,11 +4,9 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use node_admin::views::{Begun, LoadView, OperationView, PlanView, StayView};
+use node_tools::output::{Format, bytes, counted, print, table};
+use node_tools::{get, operation, post};
 use serde_json::json;
-
-use super::operation;
-use super::output::{Format, bytes, counted, print, table};
-use super::{get, post};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -12,15 +12,14 @@ use anyhow::{Context, ensure};
 use clap::{Args, value_parser};
 use indicatif::ProgressBar;
 use model::{GroupId, NodeId, limits};
-use node_core::backup::{BackupFolder, ExpiredRecords, Manifest, NewCluster, RestoreOptions};
-use node_core::cluster::random_topic_id;
-use node_core::config::Storage;
-use node_core::seams::files::Files;
-use node_core::seams::{Clock, EngineFactory, Rocks, SystemClock};
+use node_archive::backup::{BackupFolder, ExpiredRecords, Manifest, NewCluster, RestoreOptions};
+use node_base::config::Storage;
+use node_base::seams::files::Files;
+use node_base::seams::{Clock, EngineFactory, Rocks, SystemClock};
+use node_cluster::random_topic_id;
+use node_tools::{Bootstrap, Output, output, terminal};
 use rustix::fs::Mode;
 use serde_json::json;
-
-use super::{Bootstrap, Output, output, terminal};
 
 /// What expires within this time counts as expired, since the new cluster takes a while to start.
 const SOON_MS: i64 = 3_600_000;

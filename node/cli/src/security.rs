@@ -4,11 +4,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use node_admin::{Changed, SecurityReport};
-use node_core::access::AccessError;
+use node_cluster::access::AccessError;
+use node_tools::output::{self, Format, list, pairs, print, warn};
+use node_tools::{get, http, post};
 use serde_json::json;
-
-use super::output::{self, Format, list, pairs, print, warn};
-use super::{get, http, post};
 
 #[derive(Debug, Subcommand)]
 pub enum TlsVerb {

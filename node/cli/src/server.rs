@@ -11,24 +11,23 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
-use node_core::config::keys::PREFIX;
-use node_core::config::load::{Loaded, MEMORY_BYTES_MIN, Sources, load};
-use node_core::config::resources::Machine;
-use node_core::config::settings::Settings;
-use node_core::config::units::{Raw, rounded_bytes};
-use node_core::config::{ArchiveConfig, Config, Extras, Limits, Storage};
-use node_core::seams::files::Files;
-use node_core::seams::issuers::IssuerClient;
-use node_core::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
-use node_core::{Doors, Error, Node, telemetry};
+use node_base::config::keys::PREFIX;
+use node_base::config::load::{Loaded, MEMORY_BYTES_MIN, Sources, load};
+use node_base::config::resources::Machine;
+use node_base::config::settings::Settings;
+use node_base::config::units::{Raw, rounded_bytes};
+use node_base::config::{ArchiveConfig, Config, Extras, Limits, Storage};
+use node_base::seams::files::Files;
+use node_base::seams::issuers::IssuerClient;
+use node_base::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
+use node_base::telemetry;
+use node_server::{Error, Node};
+use node_services::Doors;
+use node_tools::{FOLDER_REFUSED, check, credentials, output};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::gate::Gate;
 use self::shutdown::Watchdog;
-use super::{check, credentials, output};
-
-/// The exit code when no restart can help (EX_CONFIG of sysexits.h); the systemd unit names it.
-pub(super) const FOLDER_REFUSED: u8 = 78;
 
 /// Flags of the server; every setting can also be given by file, by `FLOTILLA__SECTION__KEY` and by `--set`.
 #[derive(Debug, Default, Args)]

@@ -2,7 +2,7 @@
 
 use clap::Parser;
 
-use super::{Cli, definition, parse};
+use crate::{Cli, definition, parse};
 
 #[test]
 fn the_definition_is_consistent() {

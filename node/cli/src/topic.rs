@@ -12,17 +12,15 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures::future::try_join_all;
 use model::controller::topology::LogKind;
-use node_core::config::units::SeekTo;
+use node_base::config::units::SeekTo;
+use node_client::{Client, ConfigChange, ConfigEntry, Error, OpenTransaction};
+use node_tools::output::{Format, counted, known, list, note, print, table, warn};
+use node_tools::quantity::kafka_settings;
+use node_tools::{Bootstrap, client_of};
 use serde::Serialize;
 use tokio::time::timeout;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::metadata::MetadataResponseTopic;
-
-use super::Bootstrap;
-use super::output::{Format, counted, known, list, note, print, table, warn};
-use super::quantity::kafka_settings;
-use crate::client::{Client, ConfigChange, ConfigEntry, Error, OpenTransaction};
-use crate::client_of;
 
 /// The longest that counting a topic's records delays its deletion.
 const COUNT_WITHIN: Duration = Duration::from_secs(3);
@@ -193,7 +191,7 @@ async fn remove(client: &Client, format: Format, name: &str) -> anyhow::Result<(
     let kind = own_kind(client, name).await;
     client.delete_topic(name).await?;
     done(format, "removed", name)?;
-    super::queue::note_kind(name, kind);
+    crate::queue::note_kind(name, kind);
 
     match offsets {
         Ok(Ok(0)) => note("dropped 0 records"),

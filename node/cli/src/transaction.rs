@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Subcommand;
-use node_core::config::units::show_duration;
-use node_core::groups::TransactionReport;
+use node_base::config::units::show_duration;
+use node_groups::TransactionReport;
+use node_tools::output::{Format, counted, list, pairs, print, time};
+use node_tools::{get, post, segment, terminal};
 use serde_json::json;
-
-use super::output::{Format, counted, list, pairs, print, time};
-use super::{get, post, segment, terminal};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -13,16 +13,16 @@ use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 use model::controller::security::Grant;
 use node_admin::{GrantEntry, TOKEN_PORTS, UserChanged, UserReport};
-use node_core::access::passwords;
-use node_core::config::text;
+use node_base::config::text;
+use node_cluster::access::passwords;
+use node_tools::credentials::first_line;
+use node_tools::output::{Format, note, print, table, warn};
+use node_tools::{delete, get, post, segment};
 use serde::Serialize;
 use serde_json::json;
 
-use super::credentials::first_line;
-use super::output::{Format, note, print, table, warn};
-use super::queue::absent::listed;
-use super::security::{say, warn_of_lagging};
-use super::{delete, get, post, segment};
+use crate::queue::absent::listed;
+use crate::security::{say, warn_of_lagging};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

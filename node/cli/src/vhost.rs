@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use node_core::queues::{QueueReport, VhostReport};
+use node_queues::{QueueReport, VhostReport};
+use node_tools::output::{Format, print, table};
+use node_tools::{delete, get, post, segment};
 use serde_json::{Value, json};
 
-use super::output::{Format, print, table};
-use super::queue::note_dropped;
-use super::{delete, get, post, segment};
+use crate::queue::note_dropped;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

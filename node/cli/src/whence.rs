@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use node_core::config::units::{SECONDS, SeekTo, TimeError, Whence, rounded_duration, since_1970};
-use node_core::seams::{Clock, SystemClock};
-
-use super::output::{counted, time};
-use crate::client::{Client, Offsets};
+use node_base::config::units::{SECONDS, SeekTo, TimeError, Whence, rounded_duration, since_1970};
+use node_base::seams::{Clock, SystemClock};
+use node_client::{Client, Offsets};
+use node_tools::output::{counted, time};
 
 /// Reads a position; the error says what is expected.
 pub fn whence(text: &str) -> Result<Whence, TimeError> {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use model::controller::Topic;
-use node_core::access::{Permit, Read};
-use node_core::log::{RAW_FIELD_BYTES_MAX, RecordView, SearchError, read_raw};
-use node_core::message::view::brief_text;
+use node_base::message::view::brief_text;
+use node_cluster::access::{Permit, Read};
+use node_cluster::log::{RAW_FIELD_BYTES_MAX, RecordView, SearchError, read_raw};
 use node_decode::{DecodeError, Decoded, Decoder, MESSAGE_BYTES_MAX, SCHEMAS_TOPIC};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};

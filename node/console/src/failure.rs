@@ -6,14 +6,14 @@ use std::fmt::Display;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
-use node_core::access::{AccessError, Forbidden};
-use node_core::base::{self, AskError};
-use node_core::cluster::{NotBegun, NotSet};
-use node_core::delivery::CursorError;
-use node_core::groups::{NotAborted, NotChanged, NotRebalanced, NotReported};
-use node_core::log::{ProduceError, SearchError};
-use node_core::queues::publication::{InvalidMessage, NotConfirmed};
-use node_core::queues::{ConsumeError, NotSought, TopologyFailure};
+use node_base::AskError;
+use node_cluster::access::{AccessError, Forbidden};
+use node_cluster::log::{ProduceError, SearchError};
+use node_cluster::{NotBegun, NotSet};
+use node_delivery::CursorError;
+use node_groups::{NotAborted, NotChanged, NotRebalanced, NotReported};
+use node_queues::publication::{InvalidMessage, NotConfirmed};
+use node_queues::{ConsumeError, NotSought, TopologyFailure};
 
 const INVALID: StatusCode = StatusCode::BAD_REQUEST;
 const MISSING: StatusCode = StatusCode::NOT_FOUND;
@@ -63,11 +63,11 @@ impl From<Forbidden> for Failure {
     }
 }
 
-impl From<base::Error> for Failure {
-    fn from(error: base::Error) -> Self {
+impl From<node_base::Error> for Failure {
+    fn from(error: node_base::Error) -> Self {
         let status = match error {
-            base::Error::UnknownPartition => MISSING,
-            base::Error::Rejected(_) => REFUSED,
+            node_base::Error::UnknownPartition => MISSING,
+            node_base::Error::Rejected(_) => REFUSED,
             _ => UNAVAILABLE,
         };
         Self::new(status, error)

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{DOCTYPE, Markup, html};
 use model::controller::topology::{LogKind, Vhost};
-use node_core::cluster::ListenerKind;
+use node_cluster::ListenerKind;
 
 use super::assets;
 use super::failure::Failure;

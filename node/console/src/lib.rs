@@ -28,8 +28,8 @@ use axum::extract::{self, State};
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
-use node_core::access::{AccessError, RequiredAccess};
-use node_core::rooms::Rooms;
+use node_cluster::access::{AccessError, RequiredAccess};
+use node_services::rooms::Rooms;
 
 use failure::Failure;
 use frame::Page;

@@ -2,7 +2,7 @@
 //! address, so it survives a renewal and can be shared.
 
 use maud::{Markup, html};
-use node_core::monitor::Lag;
+use node_services::monitor::Lag;
 
 use super::request::Request;
 use super::widgets::paged;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use node_core::log::{LabelledRecord, RawField, RawRecord, RecordFilter, Search};
+use node_cluster::log::{LabelledRecord, RawField, RawRecord, RecordFilter, Search};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 

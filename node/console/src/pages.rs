@@ -25,7 +25,7 @@ use std::future::ready;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node_core::access::RequiredAccess;
+use node_cluster::access::RequiredAccess;
 
 use super::failure::Result;
 use super::frame::Page;

@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use model::exchange::{Binding, Destination};
-use node_core::monitor::{ChartTarget, Point, Span};
-use node_core::queues::{QueueCursorView, StateCounts};
+use node_queues::{QueueCursorView, StateCounts};
+use node_services::monitor::{ChartTarget, Point, Span};
 use sha2::{Digest, Sha256};
 
 use super::request::Request;

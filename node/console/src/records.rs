@@ -3,10 +3,10 @@
 
 use maud::{Markup, html};
 use model::controller::Topic;
-use node_core::access::{Permit, Read};
-use node_core::delivery::StreamHandle;
-use node_core::log::{LabelledRecord, LastDeath, Uncommitted};
-use node_core::queues::{EntryForm, EntryReport};
+use node_cluster::access::{Permit, Read};
+use node_cluster::log::{LabelledRecord, LastDeath, Uncommitted};
+use node_delivery::StreamHandle;
+use node_queues::{EntryForm, EntryReport};
 
 use super::decoding::{Previews, RecordDecoder, binary_position};
 use super::failure::Result;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use model::TopicId;
 use model::controller::Topic;
-use node_core::access::{Permit, Read};
-use node_core::log::{Log, RawRecord, SearchError, Uncommitted, read_raw};
+use node_cluster::access::{Permit, Read};
+use node_cluster::log::{Log, RawRecord, SearchError, Uncommitted, read_raw};
 use node_decode::{REFERENCES_MAX, SchemaIndex};
 use tokio::sync::Mutex;
 use tokio::task::yield_now;

@@ -3,8 +3,8 @@
 
 use model::config::{self, Key, Kind, Rule, Support, TOPIC_KEYS};
 use model::controller::Topic;
-use node_core::config::units::Unit;
-use node_core::queues::{ArgumentsOf, Scalar, Values};
+use node_base::config::units::Unit;
+use node_queues::{ArgumentsOf, Scalar, Values};
 
 use super::request::Request;
 

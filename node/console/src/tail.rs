@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::response::sse::Event;
 use axum::response::{IntoResponse, Response, Sse};
-use node_core::log::Tail;
+use node_cluster::log::Tail;
 use tokio::time::{Instant, sleep};
 
 use super::decoding::RecordDecoder;

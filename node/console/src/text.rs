@@ -6,9 +6,9 @@ use model::NodeId;
 use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-pub use node_core::config::units::rounded_bytes as bytes;
-use node_core::delivery::NamedCursorReport;
-use node_core::monitor::Lag;
+pub use node_base::config::units::rounded_bytes as bytes;
+use node_delivery::NamedCursorReport;
+use node_services::monitor::Lag;
 
 /// Stands for a figure that is not known.
 pub const UNKNOWN: &str = "?";

@@ -8,8 +8,8 @@ use model::balance::Move;
 use model::controller::internal::STRINGS_TOPIC;
 use model::controller::topology::{DEFAULT_VHOST, LogKind, Queue};
 use model::{NodeId, PartitionIndex};
-use node_core::delivery::NamedCursorReport;
-use node_core::monitor::Lag;
+use node_delivery::NamedCursorReport;
+use node_services::monitor::Lag;
 
 use super::request::Request;
 use super::text::{bytes, count, cursor_url, lag_records, lag_time, nodes, queue_url, sentence, url};

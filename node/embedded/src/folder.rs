@@ -5,10 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::Path;
 use std::sync::Arc;
 
-use node_core::config::load::{Loaded, Source, Sources, load};
-use node_core::config::settings::Settings;
-use node_core::rooms::Rooms;
-use node_core::seams::{Rocks, Seams, TunedRocks};
+use node_base::config::load::{Loaded, Source, Sources, load};
+use node_base::config::settings::Settings;
+use node_base::seams::{Rocks, Seams, TunedRocks};
+use node_services::rooms::Rooms;
 use wire::amqp::ShortStr;
 
 use crate::dialer::Dialer;

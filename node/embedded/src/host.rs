@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use node_core::config::settings::Settings;
-use node_core::rooms::Rooms;
-use node_core::seams::Seams;
-use node_core::{Addresses, Doors, Node};
+use node_base::config::settings::Settings;
+use node_base::seams::Seams;
+use node_server::{Addresses, Node};
+use node_services::Doors;
+use node_services::rooms::Rooms;
 use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -105,8 +106,10 @@ fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>
 
     let started = runtime.block_on(Node::start(config, extras, plan.seams.clone(), DOORS));
     // After these errors, the store's lock may be another node's.
-    let never_opened =
-        matches!(started, Err(node_core::Error::Bind { .. } | node_core::Error::Storage(storage::Error::Locked(_))));
+    let never_opened = matches!(
+        started,
+        Err(node_server::Error::Bind { .. } | node_server::Error::Storage(storage::Error::Locked(_)))
+    );
     let ended = started.map_err(failure).and_then(|node| runtime.block_on(Box::pin(serve(node, &plan, ready, stop))));
 
     drop(runtime);
@@ -160,20 +163,20 @@ async fn become_ready(rooms: &Rooms, plan: &Plan) -> Result<()> {
 
     if !plan.cluster_settings.is_empty() {
         let set = plan.cluster_settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let change = node_core::cluster::SettingsChange { set, ..Default::default() };
-        let changed = rooms.cluster.change_settings(&node_core::access::Caller::owner(), change).await;
+        let change = node_cluster::SettingsChange { set, ..Default::default() };
+        let changed = rooms.cluster.change_settings(&node_cluster::access::Caller::owner(), change).await;
         changed.map_err(|error| Error::Failed(error.to_string()))?;
     }
     Ok(())
 }
 
-fn failure(error: node_core::Error) -> Error {
+fn failure(error: node_server::Error) -> Error {
     let text = error.to_string();
     match error {
-        node_core::Error::Storage(storage::Error::Locked(_)) => Error::Locked(text),
-        node_core::Error::Storage(storage::Error::Full(_) | storage::Error::Closed(_)) => Error::Failed(text),
-        node_core::Error::Storage(_) => Error::Folder(text),
-        node_core::Error::Certificate(_) => Error::Invalid(text),
+        node_server::Error::Storage(storage::Error::Locked(_)) => Error::Locked(text),
+        node_server::Error::Storage(storage::Error::Full(_) | storage::Error::Closed(_)) => Error::Failed(text),
+        node_server::Error::Storage(_) => Error::Folder(text),
+        node_server::Error::Certificate(_) => Error::Invalid(text),
         _ => Error::Failed(text),
     }
 }

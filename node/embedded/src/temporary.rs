@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use node_core::config::load::{Sources, load};
-use node_core::seams::formats::Formats;
-use node_core::seams::{EngineFactory, Seams, SystemClock, TcpNet};
+use node_base::config::load::{Sources, load};
+use node_base::seams::formats::Formats;
+use node_base::seams::{EngineFactory, Seams, SystemClock, TcpNet};
 use storage::engine::sim::SimDisk;
 
 use crate::error::{Error, Result};
@@ -78,7 +78,7 @@ impl std::fmt::Debug for Temporary {
 struct Memory;
 
 impl EngineFactory for Memory {
-    fn open(&self, _: &Path, _: &node_core::config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
+    fn open(&self, _: &Path, _: &node_base::config::Storage) -> Result<Arc<dyn storage::Engine>, storage::Error> {
         Ok(SimDisk::new(0).open())
     }
 }

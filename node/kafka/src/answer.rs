@@ -1,7 +1,7 @@
 //! The outcome of a request: a response, or an error that closes the connection.
 use futures::future::BoxFuture;
-use node_core::access::AccessError;
-use node_core::cluster::LimitReached;
+use node_cluster::LimitReached;
+use node_cluster::access::AccessError;
 
 use super::response::Response;
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use node_core::access::Rate;
-use node_core::cluster::RegisteredConnection;
-use node_core::listening::RequestPermit;
-use node_core::metrics::ApiLabel;
-use node_core::seams::{Stop, Stream};
-use node_core::shares::SessionEnd;
+use node_base::metrics::ApiLabel;
+use node_base::seams::{Stop, Stream};
+use node_cluster::RegisteredConnection;
+use node_cluster::access::Rate;
+use node_cluster::listening::RequestPermit;
+use node_queues::shares::SessionEnd;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;

@@ -3,9 +3,9 @@
 use model::controller::security::Kind;
 use model::machine::{AppendError, TransactionRefusal};
 use model::stream::{IdRefusal, UnmetCondition};
-use node_core::access::Forbidden;
-use node_core::base::Error;
-use node_core::log::InvalidBatch;
+use node_base::Error;
+use node_cluster::access::Forbidden;
+use node_cluster::log::InvalidBatch;
 use wire::kafka::{BatchError, ErrorCode, Str, batch};
 
 /// The error that a client receives for a refused request or item.
@@ -142,9 +142,10 @@ fn append_code(error: AppendError) -> ErrorCode {
 
 #[cfg(test)]
 mod tests {
+    use node_base::Leader;
+
     use super::*;
     use bytes::Bytes;
-    use node_core::base::Leader;
     use wire::compression::Compression;
 
     #[test]

@@ -10,18 +10,18 @@ use std::sync::atomic::AtomicU64;
 
 use model::NodeId;
 use model::controller::security::{Kind, Operation, Resource};
-use node_core::DoorContext;
-use node_core::access::{Access, Action, Caller, Guarded, Meter, Permit, Rate, Throttle};
-use node_core::base::Base;
-use node_core::cluster::{Cluster, ListenerKind, RegisteredConnection};
-use node_core::config::{ExtraListener, Extras, Limits};
-use node_core::groups::Groups;
-use node_core::listening::{Budget, ClientListener};
-use node_core::log::Log;
-use node_core::metrics::{ListenerLabel, Metrics};
-use node_core::seams::{Listener, Stop, Stream};
-use node_core::shares::Shares;
-use node_core::tasks::Task;
+use node_base::Base;
+use node_base::config::{ExtraListener, Extras, Limits};
+use node_base::metrics::{ListenerLabel, Metrics};
+use node_base::seams::{Listener, Stop, Stream};
+use node_base::tasks::Task;
+use node_cluster::access::{Access, Action, Caller, Guarded, Meter, Permit, Rate, Throttle};
+use node_cluster::listening::{Budget, ClientListener};
+use node_cluster::log::Log;
+use node_cluster::{Cluster, ListenerKind, RegisteredConnection};
+use node_groups::Groups;
+use node_queues::shares::Shares;
+use node_services::DoorContext;
 use tokio::sync::{Semaphore, SetOnce};
 use wire::kafka::{ApiKey, ErrorCode, Str};
 
@@ -67,7 +67,7 @@ impl Deref for Rooms {
     }
 }
 
-/// This protocol's entry of [`node_core::Doors`].
+/// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, extras, budget, listener, stop } = context;
     let (groups, shares) = (rooms.groups, rooms.shares);

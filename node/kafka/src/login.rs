@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Algorithm;
-use node_core::access::{Access, AccessError, Caller, InsecureClientGuard, PasswordSource, Principal, ScramExchange};
-use node_core::cluster::RegisteredConnection;
+use node_cluster::RegisteredConnection;
+use node_cluster::access::{
+    Access, AccessError, Caller, InsecureClientGuard, PasswordSource, Principal, ScramExchange,
+};
 use tokio::time::Instant;
 use wire::kafka::frame::parse_request;
 use wire::kafka::messages::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};

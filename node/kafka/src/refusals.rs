@@ -14,7 +14,7 @@ use std::time::Duration;
 use model::limits::PRODUCER_BATCHES_KEPT;
 use model::planted::{self, Bug};
 use model::record::BatchFacts;
-use node_core::base::Leader;
+use node_base::Leader;
 use tokio::time::Instant;
 use wire::kafka::{ErrorCode, Uuid};
 

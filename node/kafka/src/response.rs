@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
-use node_core::listening::MemoryPermit;
-use node_core::shares::ShareHandover;
+use node_cluster::listening::MemoryPermit;
+use node_queues::shares::ShareHandover;
 
 /// One response frame in parts, or several that go out together.
 #[derive(Default)]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use node_core::metrics::{FetchKind, Sessions as Gauges};
+use node_base::metrics::{FetchKind, Sessions as Gauges};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use wire::kafka::ErrorCode;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use node_core::base::PartitionRef;
-use node_core::shares::{SessionEnd, ShareSession, Shares};
+use node_base::PartitionRef;
+use node_queues::shares::{SessionEnd, ShareSession, Shares};
 use parking_lot::Mutex;
 use wire::kafka::ErrorCode;
 

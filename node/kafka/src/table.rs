@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::TopicId;
-use node_core::access::Caller;
+use node_cluster::access::Caller;
 use wire::kafka::messages::{self, RequestBody};
 use wire::kafka::{ApiKey, frame, produce_legacy};
 
 use super::answer::{Answer, Error};
-use super::api;
-use super::{Call, Client, Shared};
+use super::{Call, Client, Shared, api};
 
 /// A request whose header was read.
 pub(super) enum Request {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Buf;
 use model::TopicId;
-use node_core::access::{Rate, Throttle};
-use node_core::base::Base;
+use node_base::Base;
+use node_cluster::access::{Rate, Throttle};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use wire::kafka::{ApiKey, frame};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use model::controller::{Image, Partition, Topic};
 use model::{GroupId, NodeId};
-use node_core::base::Leader;
-use node_core::cluster::is_withdrawn;
+use node_base::Leader;
+use node_cluster::is_withdrawn;
 use wire::kafka::ErrorCode;
 
 use super::Call;

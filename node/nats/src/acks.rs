@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::stream::{LeaseVerdict, Receipt};
-use node_core::delivery::{Advisory, ConsumerEvent, Termination};
-use node_core::subjects::ReplyInbox;
+use node_delivery::{Advisory, ConsumerEvent, Termination};
+use node_queues::subjects::ReplyInbox;
 use tokio::time::Instant;
 
 use super::carried::{Carried, CarriedCommit};

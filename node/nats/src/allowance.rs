@@ -2,7 +2,7 @@
 //! Invariant: publishes that wait for a stream whose majority is gone never keep the connection from being read.
 use std::time::Duration;
 
-use node_core::listening::{ConnectionBudget, RequestPermit};
+use node_cluster::listening::{ConnectionBudget, RequestPermit};
 use tokio::time::sleep;
 
 use super::client::Client;

@@ -7,9 +7,9 @@ mod streams;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use node_core::access::Rate;
-use node_core::delivery::StreamHandle;
-use node_core::subjects::{Recipients, ReplyInbox, server_name};
+use node_cluster::access::Rate;
+use node_delivery::StreamHandle;
+use node_queues::subjects::{Recipients, ReplyInbox, server_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::SemaphorePermit;

@@ -2,9 +2,9 @@
 //! clock and one look for its receiver. Invariant: nothing is awaited within a burst, so that look stays fresh.
 use std::sync::Arc;
 
-use node_core::access::Rate;
-use node_core::delivery::{DeliveryNumbers, Leased, Page, StreamEntry, StreamError};
-use node_core::subjects::{Receiver, Recipients};
+use node_cluster::access::Rate;
+use node_delivery::{DeliveryNumbers, Leased, Page, StreamEntry, StreamError};
+use node_queues::subjects::{Receiver, Recipients};
 use tokio::time::Instant;
 use wire::nats::Message;
 

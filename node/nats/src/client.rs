@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::SubjectStream;
-use node_core::cluster::{OutageWatch, RegisteredConnection};
-use node_core::delivery::Delivery;
-use node_core::listening::WriteBuffer;
-use node_core::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
+use node_cluster::listening::WriteBuffer;
+use node_cluster::{OutageWatch, RegisteredConnection};
+use node_delivery::Delivery;
+use node_queues::subjects::{BoundStream, Recipients, ReplyInbox, SubjectSession, Subjects};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::{Semaphore, watch};

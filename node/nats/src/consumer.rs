@@ -3,7 +3,7 @@
 use model::named::is_default;
 use model::stream::{Ephemeral, Leases, NamedCursorView};
 use model::subject;
-use node_core::delivery::{KnownReader, digest};
+use node_delivery::{KnownReader, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

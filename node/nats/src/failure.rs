@@ -1,9 +1,9 @@
 //! Errors with the codes by which JetStream's clients tell them apart.
 use model::stream::{ConsumerConflict, IdRefusal, StreamRefusal, UnmetCondition};
-use node_core::access::Forbidden;
-use node_core::delivery::StreamError;
-use node_core::queues::TopologyFailure;
-use node_core::subjects::StreamFailure;
+use node_cluster::access::Forbidden;
+use node_delivery::StreamError;
+use node_queues::TopologyFailure;
+use node_queues::subjects::StreamFailure;
 use serde::Serialize;
 
 pub type Result<T> = std::result::Result<T, Failure>;

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use node_core::access::{Permit, Read, Write};
-use node_core::delivery::{NamedCursor, StreamError, Waiter};
-use node_core::subjects::{Recipients, ReplyInbox};
+use node_cluster::access::{Permit, Read, Write};
+use node_delivery::{NamedCursor, StreamError, Waiter};
+use node_queues::subjects::{Recipients, ReplyInbox};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 use wire::nats::{Headers, Message};

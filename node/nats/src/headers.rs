@@ -3,10 +3,10 @@
 //! subject and the block cannot carry unchanged arrives in the envelope.
 use std::mem::take;
 
-use node_core::delivery::StreamEntry;
-use node_core::message::nats::is_published;
-use node_core::message::{DEAD_LETTER_PREFIX, ENVELOPE, REDIS_VALUE, ROUTING_KEY, envelope};
-use node_core::subjects::is_requester;
+use node_base::message::nats::is_published;
+use node_base::message::{DEAD_LETTER_PREFIX, ENVELOPE, REDIS_VALUE, ROUTING_KEY, envelope};
+use node_delivery::StreamEntry;
+use node_queues::subjects::is_requester;
 use wire::kafka::batch::Record;
 use wire::nats::Headers;
 
@@ -75,8 +75,8 @@ fn is_key_shown(record: &Record, subject: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use model::stream::{Id, Position};
-    use node_core::message::nats::record_headers;
-    use node_core::message::{EXCHANGE, PROPERTIES, marked, record};
+    use node_base::message::nats::record_headers;
+    use node_base::message::{EXCHANGE, PROPERTIES, marked, record};
     use rand::SeedableRng;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
-use node_core::access::Rate;
-use node_core::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
+use node_cluster::access::Rate;
+use node_queues::subjects::{ReplyInbox, SubjectError, SubjectSubscription};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -1,6 +1,6 @@
 //! JSON as JetStream has it: requests within bounds, times as RFC 3339, and durations in nanoseconds.
-pub use node_core::subjects::jetstream::{NANOS_PER_MS, is_set, limit, ms};
-pub use node_core::subjects::time_text as time;
+pub use node_queues::subjects::jetstream::{NANOS_PER_MS, is_set, limit, ms};
+pub use node_queues::subjects::time_text as time;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -7,15 +7,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use node_core::DoorContext;
-use node_core::base::Base;
-use node_core::cluster::Cluster;
-use node_core::config;
-use node_core::listening::{Budget, ClientListener};
-use node_core::metrics::{ApiMetrics, ListenerLabel};
-use node_core::seams::{Listener, Stop};
-use node_core::subjects::Subjects;
-use node_core::tasks::Task;
+use node_base::metrics::{ApiMetrics, ListenerLabel};
+use node_base::seams::{Listener, Stop};
+use node_base::tasks::Task;
+use node_base::{Base, config};
+use node_cluster::Cluster;
+use node_cluster::listening::{Budget, ClientListener};
+use node_queues::subjects::Subjects;
+use node_services::DoorContext;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -59,7 +58,7 @@ pub struct Rooms {
     pub cluster: Cluster,
 }
 
-/// This protocol's entry of [`node_core::Doors`].
+/// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, extras, budget, listener, stop } = context;
     let rooms = Rooms { subjects: rooms.subjects, cluster: rooms.cluster };

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
-use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal, log_in_by_nkey};
-use node_core::cluster::RegisteredConnection;
-use node_core::seams::Stream;
-use node_core::subjects::SubjectSession;
+use node_base::seams::Stream;
+use node_cluster::RegisteredConnection;
+use node_cluster::access::{Access, AccessError, Caller, PasswordSource, Principal, log_in_by_nkey};
+use node_queues::subjects::SubjectSession;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

@@ -2,8 +2,8 @@
 //! Invariant: a PubAck with a sequence means that a majority has the message on disk.
 use futures::future::BoxFuture;
 use model::named::is_default;
-use node_core::message::nats::{MESSAGE_ID, ROLLUP, rollup, ttl};
-use node_core::subjects::{BoundStream, ReplyInbox, StoreOptions};
+use node_base::message::nats::{MESSAGE_ID, ROLLUP, rollup, ttl};
+use node_queues::subjects::{BoundStream, ReplyInbox, StoreOptions};
 use serde::Serialize;
 use tokio::time::Instant;
 use wire::nats::{self, Message};

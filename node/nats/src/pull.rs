@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::subject;
-use node_core::access::Read;
-use node_core::delivery::{NamedCursor, PullError, StreamError};
-use node_core::subjects::ReplyInbox;
+use node_cluster::access::Read;
+use node_delivery::{NamedCursor, PullError, StreamError};
+use node_queues::subjects::ReplyInbox;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tokio::sync::SemaphorePermit;

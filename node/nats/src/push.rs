@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use node_core::access::Describe;
-use node_core::delivery::{PullError, StreamError};
-use node_core::subjects::{PushClaim, PushConsumer};
+use node_cluster::access::Describe;
+use node_delivery::{PullError, StreamError};
+use node_queues::subjects::{PushClaim, PushConsumer};
 use tokio::time::sleep;
 use wire::nats::Headers;
 

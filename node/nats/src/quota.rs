@@ -2,9 +2,9 @@
 //! Never delays or counts what a plain subscriber gets, which would be closed as a slow consumer.
 use std::time::Duration;
 
-use node_core::access::{Rate, Throttle};
-use node_core::delivery::{ConsumerGateway, HeldLeases};
-use node_core::listening::WriteBuffer;
+use node_cluster::access::{Rate, Throttle};
+use node_cluster::listening::WriteBuffer;
+use node_delivery::{ConsumerGateway, HeldLeases};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

@@ -1,6 +1,6 @@
 //! The reply subject of a delivery. It names all that an acknowledgement needs, so any node takes one.
 use model::stream::{LeaseVerdict, Receipt};
-use node_core::delivery::{DeliveryNumbers, StreamEntry, Termination};
+use node_delivery::{DeliveryNumbers, StreamEntry, Termination};
 use serde::Deserialize;
 use wire::Decimal;
 

@@ -1,12 +1,12 @@
 //! Takes a flow's messages from its consumer's named cursor or reader, a page in each round, and waits for more.
 //! Invariant: a message waits at the leader while the client is behind, and one that reaches nobody is given back.
 use model::stream::{LeaseVerdict, Receipt};
-use node_core::access::Rate;
-use node_core::delivery::{
+use node_cluster::access::Rate;
+use node_cluster::listening::MemoryPermit;
+use node_delivery::{
     Advisory, ByteLimit, ConsumerEvent, Handover, KnownReader, ReadWatermark, StreamError, TakeRequest, Waiter,
 };
-use node_core::listening::MemoryPermit;
-use node_core::subjects::server_name;
+use node_queues::subjects::server_name;
 use tokio::sync::SemaphorePermit;
 
 use super::burst::PageSender;

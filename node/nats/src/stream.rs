@@ -1,5 +1,5 @@
 //! Reads the configuration of a stream from a client's request. The core validates it.
-pub use node_core::subjects::jetstream::{Config, Echoed, Retention, StreamConfig, sort_out};
+pub use node_queues::subjects::jetstream::{Config, Echoed, Retention, StreamConfig, sort_out};
 
 use super::failure::{Failure, Result};
 use super::json;

@@ -3,8 +3,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use node_core::listening::WriteBuffer;
-use node_core::subjects::{PushConsumer, Receiver};
+use node_cluster::listening::WriteBuffer;
+use node_queues::subjects::{PushConsumer, Receiver};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use wire::nats::Message;

@@ -1,6 +1,6 @@
 //! The probes of `nats trace`. The node traces nothing, and says so where the probe asks for its trace.
 //! Invariant: a probe that asks only for a trace reaches no subscriber, stream or queue, and is no request.
-use node_core::subjects::server_name;
+use node_queues::subjects::server_name;
 use serde_json::json;
 use wire::nats::Message;
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::controller::security::Operation;
-use node_core::access::{
+use node_cluster::RegisteredConnection;
+use node_cluster::access::{
     Access, AccessError, Action, Caller, Describe, InsecureClientGuard, Permit, Principal, Rate, Read, Throttle,
 };
-use node_core::cluster::RegisteredConnection;
-use node_core::delivery::{Delivery, Handover, NamedCursor, StreamHandle};
-use node_core::keys::Keys;
-use node_core::queues::Queues;
-use node_core::subjects::{ChannelSession, Subjects};
+use node_delivery::{Delivery, Handover, NamedCursor, StreamHandle};
+use node_queues::Queues;
+use node_queues::keys::Keys;
+use node_queues::subjects::{ChannelSession, Subjects};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, watch};
 use tokio::time::{Instant, sleep_until};

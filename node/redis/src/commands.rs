@@ -17,7 +17,7 @@ mod table;
 
 use futures::future::{BoxFuture, ready};
 use futures::{FutureExt, TryFutureExt};
-use node_core::subjects::ChannelKind;
+use node_queues::subjects::ChannelKind;
 use wire::resp::{Command, Reply, Verb, shown, slot};
 
 use self::expiry::TimeForm;

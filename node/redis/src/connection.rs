@@ -4,9 +4,9 @@
 //! outage of the node cuts that short.
 use std::sync::Arc;
 
-use node_core::cluster::RegisteredConnection;
-use node_core::listening::{LINGER, WriteError, linger};
-use node_core::seams::{Stop, Stream};
+use node_base::seams::{Stop, Stream};
+use node_cluster::RegisteredConnection;
+use node_cluster::listening::{LINGER, WriteError, linger};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

@@ -2,8 +2,8 @@
 //! Invariant: an entry comes back with the fields that it was added with, in their order.
 use bytes::Bytes;
 use model::stream::Id;
-use node_core::delivery::StreamEntry;
-use node_core::message::{REDIS_VALUE, RESERVED, envelope};
+use node_base::message::{REDIS_VALUE, RESERVED, envelope};
+use node_delivery::StreamEntry;
 use wire::Decimal;
 use wire::resp::{Protocol, Reply, put_array, put_bulk, put_joined_bulk};
 
@@ -95,6 +95,7 @@ impl Entries {
 
 #[cfg(test)]
 mod tests {
+    use node_base::message::record;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
@@ -103,7 +104,6 @@ mod tests {
 
     use super::*;
     use crate::words::split;
-    use node_core::message::record;
 
     fn fields(key: Option<&[u8]>, parts: &Parts<'_>) -> String {
         let mut batch = BatchBuilder::new(Compression::None);

@@ -1,9 +1,9 @@
 //! Why a command has no result, and the rooms' errors in the words that Redis clients look for.
 use model::stream::{IdRefusal, StreamRefusal};
-use node_core::access::Forbidden;
-use node_core::delivery::{StreamError, Unavailability};
-use node_core::queues::{KeyError, TopologyFailure};
-use node_core::subjects::ChannelError;
+use node_cluster::access::Forbidden;
+use node_delivery::{StreamError, Unavailability};
+use node_queues::subjects::ChannelError;
+use node_queues::{KeyError, TopologyFailure};
 
 pub type Result<T> = std::result::Result<T, Failure>;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use model::limits::TOKEN_BYTES_MAX;
-use node_core::access::Rate;
-use node_core::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
+use node_cluster::access::Rate;
+use node_cluster::listening::{ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};

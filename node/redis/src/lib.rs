@@ -7,18 +7,17 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use node_core::DoorContext;
-use node_core::access::Access;
-use node_core::base::Base;
-use node_core::cluster::Cluster;
-use node_core::config;
-use node_core::keys::Keys;
-use node_core::listening::{Budget, ClientListener};
-use node_core::metrics::ListenerLabel;
-use node_core::queues::Queues;
-use node_core::seams::{Listener, Stop};
-use node_core::subjects::Subjects;
-use node_core::tasks::Task;
+use node_base::metrics::ListenerLabel;
+use node_base::seams::{Listener, Stop};
+use node_base::tasks::Task;
+use node_base::{Base, config};
+use node_cluster::Cluster;
+use node_cluster::access::Access;
+use node_cluster::listening::{Budget, ClientListener};
+use node_queues::Queues;
+use node_queues::keys::Keys;
+use node_queues::subjects::Subjects;
+use node_services::DoorContext;
 use tokio::sync::Semaphore;
 
 mod client;
@@ -52,7 +51,7 @@ pub struct Rooms {
     pub subjects: Subjects,
 }
 
-/// This protocol's entry of [`node_core::Doors`].
+/// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
     let DoorContext { rooms, extras, budget, listener, stop } = context;
     let rooms = Rooms {

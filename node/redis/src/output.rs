@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use node_core::base::SharedBytes;
-use node_core::listening::{Budget, FREE_BYTES, WriteBuffer, WriteError};
-use node_core::subjects::{ChannelMessage, ChannelReceiver};
+use node_base::SharedBytes;
+use node_cluster::listening::{Budget, FREE_BYTES, WriteBuffer, WriteError};
+use node_queues::subjects::{ChannelMessage, ChannelReceiver};
 use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

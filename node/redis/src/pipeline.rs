@@ -12,21 +12,20 @@ use futures::stream::FuturesOrdered;
 use model::GroupId;
 use model::controller::security::Operation;
 use model::planted::{self, Bug};
-use node_core::access::{Read, Write};
-use node_core::metrics::ApiLabel;
+use node_base::metrics::ApiLabel;
+use node_cluster::access::{Read, Write};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use wire::resp::{Command, Keys, Kind, Reply, Verb};
 
-use super::LISTENER;
 use super::client::Client;
 use super::commands::{self, append, deletion, strings};
 use super::failure::{End, Failure, NO_PLACE, Result, WRONG_LOGIN};
 use super::input::{Ended, Hold, Next, Received};
 use super::output::bytes_of;
-use super::quota;
 use super::transactions::{Queued, Transaction};
 use super::words::Words;
+use super::{LISTENER, quota};
 
 /// The most commands that run together; the budget bounds their bytes.
 const RUNNING_MAX: usize = 1_024;

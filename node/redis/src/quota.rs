@@ -2,7 +2,7 @@
 //! ones hold memory that others need. Never delays or counts the messages of channels.
 use std::time::Duration;
 
-use node_core::access::Rate;
+use node_cluster::access::Rate;
 use wire::resp::{Request, Verb};
 
 use super::client::Client;

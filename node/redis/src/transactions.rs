@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_core::listening::MemoryPermit;
+use node_cluster::listening::MemoryPermit;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use wire::resp::{Command, Request};

@@ -8,8 +8,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use node_core::config::ArchiveConfig;
-use node_core::seams::ObjectError;
+use node_base::config::ArchiveConfig;
+use node_base::seams::ObjectError;
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use parking_lot::Mutex;

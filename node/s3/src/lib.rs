@@ -13,8 +13,8 @@ mod transport;
 
 use std::sync::Arc;
 
-use node_core::config::{ArchiveConfig, ArchivePlace};
-use node_core::seams::{FolderStore, ObjectError, ObjectStore, TcpNet};
+use node_base::config::{ArchiveConfig, ArchivePlace};
+use node_base::seams::{FolderStore, ObjectError, ObjectStore, TcpNet};
 
 use bucket::BucketStore;
 pub use issuers::HttpIssuerClient;

@@ -9,9 +9,9 @@ use model::controller::security::{
     self, ANY, Acl, Authorization, Grant, Kind, Operation, SecurityChange, USER_TYPE, UserChange,
 };
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::{Caller, passwords};
-use node_core::cluster::NotSecured;
-use node_core::rooms::Rooms;
+use node_cluster::NotSecured;
+use node_cluster::access::{Caller, passwords};
+use node_services::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};

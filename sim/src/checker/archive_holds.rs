@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use model::GroupId;
 use model::controller::ControllerMachine;
-use node_core::archive::{Archive, Listing, PointName};
-use node_core::backup::Sink;
+use node_archive::backup::Sink;
+use node_archive::{Archive, Listing, PointName};
 use raft::backup::Frame;
 
 use super::backup_restores::{BackupRestores, CopySource, GroupCopy};

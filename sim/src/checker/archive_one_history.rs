@@ -1,7 +1,7 @@
 //! S28: the points of a single cluster never prove a conflict of histories, even with two archivers, jumping clocks,
 //! a generation that is catching up, or a corrupted object. A conflict would stop pruning until an operator acts.
 
-use node_core::archive::Archive;
+use node_archive::Archive;
 
 /// Checks the archive after a point was stored or deleted.
 pub async fn check(archive: &Archive) -> Option<String> {

@@ -1,7 +1,7 @@
 //! L19: after the store has corrupted an object, the archiver finds the damage and repairs it without an operator, so
 //! that its new points can be restored again.
 
-use node_core::archive::Archive;
+use node_archive::Archive;
 
 use crate::objects::finish;
 

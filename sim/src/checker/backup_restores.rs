@@ -18,7 +18,7 @@ use model::coordinator::CoordinatorMachine;
 use model::partition::PartitionMachine;
 use model::retention::Segment;
 use model::{GroupId, NodeId, ReplicaId};
-use node_core::backup::ChosenReplica;
+use node_archive::backup::ChosenReplica;
 use raft::backup::{Frame, Progress, Replay, Restore, without_deleted};
 use raft::{Group, Kind, Lane, RaftGroups, Transport, TransportError};
 use storage::engine::sim::SimDisk;

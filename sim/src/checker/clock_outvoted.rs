@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 
 use crate::clock::EPOCH_MS;
 use crate::cluster::View;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use node_core::router::Verdict;
+use node_base::router::Verdict;
 
 use crate::cluster::View;
 use crate::history::History;

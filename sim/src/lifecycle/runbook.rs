@@ -7,7 +7,7 @@ use model::NodeId;
 use model::controller::Duty;
 use model::level::Level;
 use node_admin::views::{Health, OperationView};
-use node_core::recovery::RecoveryReport;
+use node_services::recovery::RecoveryReport;
 use serde_json::json;
 
 use super::checker::writes_survive;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use model::controller::Command;
-use node_core::access::Permit;
-use node_core::rooms::Rooms;
+use node_cluster::access::Permit;
+use node_services::rooms::Rooms;
 use serde_json::json;
 use tokio::task::JoinSet;
 

@@ -15,12 +15,12 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::controller::{Image, NewTopic};
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use model::{GroupId, PartitionIndex};
-use node_core::access::{Caller, Permit};
-use node_core::cluster::random_topic_id;
-use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{NewRecord, RecordFilter, Search};
-use node_core::queues::publication::{PublishOutcome, PublishRequest};
-use node_core::rooms::Rooms;
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::access::{Caller, Permit};
+use node_cluster::log::{NewRecord, RecordFilter, Search};
+use node_cluster::random_topic_id;
+use node_queues::publication::{PublishOutcome, PublishRequest};
+use node_services::rooms::Rooms;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 

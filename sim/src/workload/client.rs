@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::BytesMut;
-use node_core::access::AccessError;
+use node_cluster::access::AccessError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use turmoil::net::TcpStream;
 use wire::kafka::messages::metadata::MetadataRequestTopic;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, join, join_all};
 use model::controller::quotas::{QuotaChange, QuotaEntity};
-use node_core::access::Caller;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use tokio::time::{sleep, timeout};
 use wire::amqp::Properties;
 use wire::amqp::method::{Method, basic, channel, queue};

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use model::{NodeId, StoreId};
-use node_core::access::AccessError;
-use node_core::config::{Raft, Secret};
-use node_core::peer::directory::Directory;
-use node_core::peer::hello::{self, Lane};
+use node_base::config::{Raft, Secret};
+use node_base::peer::directory::Directory;
+use node_base::peer::hello::{self, Lane};
+use node_cluster::access::AccessError;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};

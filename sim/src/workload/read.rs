@@ -54,8 +54,8 @@ enum Fetched {
 /// The bounds of a partition in its last fetch response.
 #[derive(Clone, Copy, Default)]
 struct Bounds {
-    high_watermark: i64,
-    log_start: i64,
+    pub high_watermark: i64,
+    pub log_start: i64,
 }
 
 struct Reader {

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, join_all};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::{AlterConfigs, Caller};
-use node_core::delivery::CursorAddress;
-use node_core::rooms::Rooms;
+use node_cluster::access::{AlterConfigs, Caller};
+use node_delivery::CursorAddress;
+use node_services::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;

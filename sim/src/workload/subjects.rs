@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use futures::FutureExt;
 use model::controller::topology::DEFAULT_VHOST;
 use model::subject;
-use node_core::access::{Permit, Read};
-use node_core::delivery::{RangeBound, ReadRange, StreamEntry, StreamGateway, StreamHandle};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Permit, Read};
+use node_delivery::{RangeBound, ReadRange, StreamEntry, StreamGateway, StreamHandle};
+use node_services::rooms::Rooms;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 

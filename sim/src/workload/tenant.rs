@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use node_core::access::Caller;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use model::GroupId;
 use model::controller::NewTopic;
-use node_core::access::{Caller, Permit};
-use node_core::cluster::random_topic_id;
-use node_core::log::NewRecord;
-use node_core::rooms::Rooms;
+use node_cluster::access::{Caller, Permit};
+use node_cluster::log::NewRecord;
+use node_cluster::random_topic_id;
+use node_services::rooms::Rooms;
 use rand::RngExt;
 
 use super::World;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use model::GroupId;
-use node_core::rooms::Rooms;
+use node_services::rooms::Rooms;
 use raft::Group;
 use rand::RngExt;
 

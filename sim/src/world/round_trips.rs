@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{FutureExt, LocalBoxFuture};
 use model::GroupId;
-use node_core::config::{Config, Limits, Raft};
+use node_base::config::{Config, Limits, Raft};
 
 use super::{TICK, World};
 use crate::cluster::View;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use model::controller::security::{SecurityChange, Update, UserChange};
-use node_core::access::{Access, AccessError, Caller, PasswordSource, Principal};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Access, AccessError, Caller, PasswordSource, Principal};
+use node_services::rooms::Rooms;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 

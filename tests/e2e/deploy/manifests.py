@@ -1,6 +1,6 @@
 """Reads the compose file, the Kubernetes manifests and the alerts, and checks them against the binary and the cluster at FLOTILLA_ADMIN.
 
-The metrics that the mounted rules and dashboard name are checked in node/core/src/metrics/tests.rs.
+The metrics that the mounted rules and dashboard name are checked in node/base/src/metrics/tests.rs.
 """
 
 import os

@@ -99,7 +99,7 @@ def settings() -> str:
 
 
 def metrics() -> str:
-    files = [REPOSITORY / "node/core/src/metrics.rs", *REPOSITORY.glob("node/core/src/metrics/*.rs")]
+    files = [REPOSITORY / "node/base/src/metrics.rs", *REPOSITORY.glob("node/base/src/metrics/*.rs")]
     source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files))  # joins continued strings
     registered = set(re.findall(r'\.register(?:_with_unit)?\(\s*"(\w+)"', source))
     # By name: the type, the labels and the meaning.

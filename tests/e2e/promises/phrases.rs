@@ -25,20 +25,20 @@ const PHRASES: &[Phrase] = &[
     Phrase::part("model", "inequivalent arg", LIBRARY),
     Phrase::part("node/amqp", "no queue '", LIBRARY).in_messages(3),
     Phrase::part("node/amqp", "no place for another connection", LIBRARY),
-    Phrase::part("node/core", "connection limit (", LIBRARY).in_messages(2),
-    Phrase::part("node/core", "number of channels opened", LIBRARY),
-    Phrase::part("node/core", "were redelivered", LIBRARY),
-    Phrase::whole("node/core", "this node does not lead the controller", PEERS),
-    Phrase::whole("node/core", "the partition's leader is changing; try again", PEERS),
-    Phrase::whole("node/core", "the group has members; stop its consumers first", PEERS),
-    Phrase::whole("node/core", "there is no such group", PEERS),
+    Phrase::part("node/cluster", "connection limit (", LIBRARY).in_messages(2),
+    Phrase::part("node/cluster", "number of channels opened", LIBRARY),
+    Phrase::part("node/delivery", "were redelivered", LIBRARY),
+    Phrase::whole("node/base", "this node does not lead the controller", PEERS),
+    Phrase::whole("node/base", "the partition's leader is changing; try again", PEERS),
+    Phrase::whole("node/base", "the group has members; stop its consumers first", PEERS),
+    Phrase::whole("node/base", "there is no such group", PEERS),
     // The command line looks for its own copy of this text, so a longer text would not match an older node's response.
     Phrase::whole(
-        "node/core",
+        "node/cluster",
         "this node has not caught up with its cluster, and cannot tell yet who may do what",
         CLI,
     ),
-    Phrase::part("node/core", "need cluster.secret", DEV),
+    Phrase::part("node/base", "need cluster.secret", DEV),
     Phrase::part("node/redis", "flotilla_version:", "docs/develop/move/from_redis.py, to recognize Flotilla"),
     // The output of `flotilla acl mode`.
     Phrase::whole("model", "closed", SCRIPTS),
@@ -49,16 +49,16 @@ const PHRASES: &[Phrase] = &[
     // The errors of `flotilla cluster recover`, in which the first "node N" is the node in question.
     Phrase::part("model", "has never had a node", LIFECYCLE),
     Phrase::part("model", "is still starting", LIFECYCLE),
-    Phrase::part("node/core", "must take part", LIFECYCLE),
-    Phrase::part("node/core", "there is no interrupted recovery to finish", LIFECYCLE),
+    Phrase::part("node/services", "must take part", LIFECYCLE),
+    Phrase::part("node/services", "there is no interrupted recovery to finish", LIFECYCLE),
     // The reasons in /readyz of a frozen node, and of a replacement that needs a recovery.
-    Phrase::part("node/core", "repeat `flotilla cluster recover`", LIFECYCLE),
-    Phrase::part("node/core", "see `flotilla cluster recover`", LIFECYCLE),
+    Phrase::part("node/server", "repeat `flotilla cluster recover`", LIFECYCLE),
+    Phrase::part("node/cluster", "see `flotilla cluster recover`", LIFECYCLE),
     // The notes of operations.
     Phrase::part("model", "has been down for", LIFECYCLE),
     Phrase::part("model", "too little disk space", LIFECYCLE),
     Phrase::part("model", "skipped {} move(s)", LIFECYCLE),
-    Phrase::part("node/core", "cancel this operation", LIFECYCLE),
+    Phrase::part("node/cluster", "cancel this operation", LIFECYCLE),
 ];
 
 struct Phrase {

@@ -3,9 +3,9 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use model::GroupId;
-use node_core::base::Gathered;
-use node_core::cluster::{ChannelReport, Channels, ConnectionReport, ConsumerKey, ConsumerReport};
-use node_core::rooms::Rooms;
+use node_base::Gathered;
+use node_cluster::{ChannelReport, Channels, ConnectionReport, ConsumerKey, ConsumerReport};
+use node_services::rooms::Rooms;
 use serde_json::{Map, Value, json};
 
 use super::request::Scope;

@@ -3,10 +3,10 @@
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::base::Gathered;
-use node_core::cluster::{BlockedConnections, ConnectionReport};
-use node_core::rooms::Rooms;
+use node_base::Gathered;
+use node_cluster::access::Caller;
+use node_cluster::{BlockedConnections, ConnectionReport};
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::request::Scope;

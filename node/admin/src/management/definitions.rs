@@ -8,9 +8,9 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::topology::SUBJECTS_EXCHANGE;
 use model::stream::StreamLimits;
-use node_core::access::{Caller, RequiredAccess};
-use node_core::queues::{BindingReport, DestinationKind, RABBITMQ_VERSION, StreamDeclaration};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Caller, RequiredAccess};
+use node_queues::{BindingReport, DestinationKind, RABBITMQ_VERSION, StreamDeclaration};
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::permissions::{Of, Which};

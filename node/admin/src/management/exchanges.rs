@@ -4,9 +4,9 @@ use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::queues::ExchangeReport;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_queues::ExchangeReport;
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::ApiError;

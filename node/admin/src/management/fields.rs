@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use model::controller::TopologyError;
 use model::controller::topology::VhostMetadata;
-use node_core::queues::{
+use node_queues::{
     BindingReport, DestinationKind, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, Scalar, Values,
 };
 use serde::Deserialize;

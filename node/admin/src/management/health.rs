@@ -5,8 +5,8 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::NodeId;
 use model::controller::security::{Operation, Resource};
-use node_core::access::Caller;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::request::Scope;

@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::controller::TopologyError;
 use model::controller::quotas::{QUOTA_UNIT, QuotaChange, QuotaEntity, QuotaKey, QuotaName, Quotas};
-use node_core::access::Caller;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
-use node_core::cluster::NodeReport;
-use node_core::queues::RABBITMQ_VERSION;
-use node_core::rooms::Rooms;
+use node_cluster::NodeReport;
+use node_queues::RABBITMQ_VERSION;
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::{ApiError, node_name};

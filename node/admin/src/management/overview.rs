@@ -4,10 +4,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::exchange::ExchangeKind;
-use node_core::access::Caller;
-use node_core::config::ExtraListener;
-use node_core::queues::RABBITMQ_VERSION;
-use node_core::rooms::Rooms;
+use node_base::config::ExtraListener;
+use node_cluster::access::Caller;
+use node_queues::RABBITMQ_VERSION;
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::queues::Totals;

@@ -7,9 +7,9 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::controller::security::{Grant, GrantPlace, SecurityChange};
 use model::controller::{Image, TopologyError};
-use node_core::access::Caller;
-use node_core::cluster::NotSecured;
-use node_core::rooms::Rooms;
+use node_cluster::NotSecured;
+use node_cluster::access::Caller;
+use node_services::rooms::Rooms;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

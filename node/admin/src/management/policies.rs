@@ -4,9 +4,9 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use node_core::access::Caller;
-use node_core::queues::PolicyDeclaration;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_queues::PolicyDeclaration;
+use node_services::rooms::Rooms;
 
 use super::ApiError;
 use super::fields::Fields;

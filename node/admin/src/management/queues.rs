@@ -8,9 +8,9 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::controller::topology::Vhost;
 use model::{GroupId, NodeId};
-use node_core::access::{Caller, Configure};
-use node_core::queues::{DeleteIf, NotDeleted, QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Caller, Configure};
+use node_queues::{DeleteIf, NotDeleted, QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, QUEUE_TYPE, with_undefined};

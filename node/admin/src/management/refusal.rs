@@ -6,9 +6,8 @@ use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
-use node_core::access;
-use node_core::cluster::{NotSecured, NotSet};
-use node_core::queues::TopologyFailure;
+use node_cluster::{NotSecured, NotSet, access};
+use node_queues::TopologyFailure;
 use serde_json::json;
 
 /// Bytes of a rejection's text that are repeated.

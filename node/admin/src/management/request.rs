@@ -9,9 +9,9 @@ use axum::middleware::Next;
 use axum::response::Response;
 use axum::{Extension, Json};
 use model::controller::security::{Operation, Resource};
-use node_core::access::{self, Caller, Describe};
-use node_core::config::text;
-use node_core::rooms::Rooms;
+use node_base::config::text;
+use node_cluster::access::{self, Caller, Describe};
+use node_services::rooms::Rooms;
 use serde::de::{DeserializeOwned, Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 

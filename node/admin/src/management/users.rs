@@ -11,8 +11,8 @@ use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::security::{Algorithm, Password, Presence, SecurityChange, User, UserChange};
 use model::controller::{self, TopologyError};
 use model::level::Level;
-use node_core::access::{Caller, passwords};
-use node_core::rooms::Rooms;
+use node_cluster::access::{Caller, passwords};
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, invalid};

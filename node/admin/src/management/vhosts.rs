@@ -8,9 +8,9 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::GroupId;
 use model::controller::topology::Vhost;
-use node_core::access::Caller;
-use node_core::queues::QueueStats;
-use node_core::rooms::Rooms;
+use node_cluster::access::Caller;
+use node_queues::QueueStats;
+use node_services::rooms::Rooms;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, UNDEFINED};

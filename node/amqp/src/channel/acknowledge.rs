@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use model::controller::topology::Requeue;
 use model::cursor::ackset::{Reason, Verdict};
 use model::planted::{self, Bug};
-use node_core::base::trace::{Traced, TracedOperation};
-use node_core::queues::{MessagesLost, Subscription};
+use node_base::trace::{Traced, TracedOperation};
+use node_queues::{MessagesLost, Subscription};
 use wire::amqp::method::basic;
 
 use super::{Channel, Mode};

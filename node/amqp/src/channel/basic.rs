@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use model::controller::topology::max_rate;
 use model::cursor::ackset::{Reason, Verdict};
-use node_core::access::{Rate, Read};
-use node_core::cluster::ConsumerReport;
-use node_core::delivery::MeteredCredit;
-use node_core::queues::replies::PSEUDO_QUEUE;
-use node_core::queues::{ConsumeError, ConsumerSpec, Delivered, GetResult};
+use node_cluster::ConsumerReport;
+use node_cluster::access::{Rate, Read};
+use node_delivery::MeteredCredit;
+use node_queues::replies::PSEUDO_QUEUE;
+use node_queues::{ConsumeError, ConsumerSpec, Delivered, GetResult};
 use tokio::sync::mpsc;
 use wire::amqp::ShortStr;
 use wire::amqp::method::basic::{self, Method};

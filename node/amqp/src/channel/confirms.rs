@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use node_core::listening::UNIT_BYTES;
-use node_core::message::Content;
-use node_core::metrics::ApiLabel;
+use node_base::message::Content;
+use node_base::metrics::ApiLabel;
+use node_cluster::listening::UNIT_BYTES;
 use tokio::time::Instant;
 use wire::amqp::method::basic;
 

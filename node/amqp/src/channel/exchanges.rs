@@ -3,8 +3,8 @@
 use model::controller::security::Resource;
 use model::controller::topology::ExchangeSpec;
 use model::exchange::{Binding, Destination};
-use node_core::access::Describe;
-use node_core::message::key_text;
+use node_base::message::key_text;
+use node_cluster::access::Describe;
 use wire::amqp::ShortStr;
 use wire::amqp::Table;
 use wire::amqp::method::exchange::{self, Method};

@@ -2,11 +2,9 @@
 //! Invariant: an unroutable mandatory message is returned before it is confirmed.
 
 use futures::future::FutureExt;
-use node_core::listening::RequestPermit;
-use node_core::message::Content;
-use node_core::queues::publication::{
-    InvalidMessage, NotConfirmed, Publication, PublishOutcome, PublishRequest, Routing,
-};
+use node_base::message::Content;
+use node_cluster::listening::RequestPermit;
+use node_queues::publication::{InvalidMessage, NotConfirmed, Publication, PublishOutcome, PublishRequest, Routing};
 use tokio::time::Instant;
 use wire::amqp::method::basic;
 use wire::amqp::{ReplyCode, ShortStr};

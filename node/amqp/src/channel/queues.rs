@@ -6,9 +6,9 @@ use std::sync::Arc;
 use model::controller::security::Resource;
 use model::controller::topology::{Queue, QueueSpec};
 use model::exchange::{Binding, Destination};
-use node_core::access::{Action, Configure, Describe, Permit, Read, Write};
-use node_core::message::key_text;
-use node_core::queues::{ConsumeError, DeclaredQueue, DeleteIf, NotDeleted, QueueCounts};
+use node_base::message::key_text;
+use node_cluster::access::{Action, Configure, Describe, Permit, Read, Write};
+use node_queues::{ConsumeError, DeclaredQueue, DeleteIf, NotDeleted, QueueCounts};
 use wire::amqp::method::queue::{self, Method};
 use wire::amqp::{ShortStr, Table};
 

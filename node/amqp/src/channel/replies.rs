@@ -1,9 +1,9 @@
 //! Direct reply-to: a requester consumes from a pseudo-queue, and its requests carry its address. Messages to that
 //! address bypass all queues and arrive at most once, while its channel is open.
 
-use node_core::access::Rate;
-use node_core::message::{Content, envelope, record};
-use node_core::queues::replies::{ADDRESS_PREFIX, Mailbox, PSEUDO_QUEUE, Reply, ReplyAddress, ReplyOutcome};
+use node_base::message::{Content, envelope, record};
+use node_cluster::access::Rate;
+use node_queues::replies::{ADDRESS_PREFIX, Mailbox, PSEUDO_QUEUE, Reply, ReplyAddress, ReplyOutcome};
 use wire::amqp::ShortStr;
 use wire::amqp::method::{basic, queue};
 

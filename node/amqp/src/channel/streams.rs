@@ -2,7 +2,7 @@
 
 use model::controller::topology::{LogOperation, Queue, age_ms};
 use model::exchange::ArgValue;
-use node_core::delivery::{HeaderFilter, StreamSubscriptionSpec, SubscriptionStart};
+use node_delivery::{HeaderFilter, StreamSubscriptionSpec, SubscriptionStart};
 use wire::amqp::{Table, Value};
 
 use super::{Channel, argument};

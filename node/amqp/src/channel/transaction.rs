@@ -4,7 +4,7 @@
 //! not, as in RabbitMQ.
 
 use model::cursor::ackset::Verdict;
-use node_core::config::Config;
+use node_base::config::Config;
 use wire::amqp::method::tx;
 
 use super::acknowledge::Held;

@@ -1,11 +1,11 @@
 //! The choice between the histories of clusters that have written to one archive under the same cluster id.
 
 use clap::Args;
-use node_core::archive::{Archive, Branch, Conflict, Listing};
+use node_archive::{Archive, Branch, Conflict, Listing};
+use node_tools::{output, terminal};
 
 use super::place::in_flags;
 use super::times::exact_time;
-use crate::{output, terminal};
 
 #[derive(Debug, Args)]
 pub struct HistoryChoice {

@@ -3,14 +3,14 @@
 use std::ops::Range;
 use std::process::ExitCode;
 
-use node_core::archive::{Branch, Conflict, Generation, Listing, PointName};
+use node_archive::{Branch, Conflict, Generation, Listing, PointName};
+use node_tools::output::{self, Format};
+use node_tools::terminal;
 use serde_json::{Value, json};
 
 use super::histories::{HistoryChoice, describe};
 use super::place::Place;
 use super::times::{age, exact_time};
-use crate::output::{self, Format};
-use crate::terminal;
 
 const POINTS_SHOWN: usize = 10;
 

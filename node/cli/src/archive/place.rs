@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use node_core::archive::{Archive, ArchiveKey, ChoiceError, FormatError, Listing, RetryingStore};
-use node_core::config::load::{Sources, load};
-use node_core::config::{ArchiveConfig, ArchivePlace};
-use node_core::seams::ObjectError;
+use node_archive::{Archive, ArchiveKey, ChoiceError, FormatError, Listing, RetryingStore};
+use node_base::config::load::{Sources, load};
+use node_base::config::{ArchiveConfig, ArchivePlace};
+use node_base::seams::ObjectError;
+use node_tools::{check, output, terminal};
 
-use crate::{check, output, server, terminal};
+use crate::server;
 
 /// The settings that a store's errors name, each with what stands for it here.
 const FLAGS: [(&str, &str); 6] = [

@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
-use node_core::archive::{Archive, FetchOptions, FormatError, Listing, PointName, Progress, Step};
-use node_core::backup::Manifest;
-use node_core::seams::{Clock, SystemClock};
+use node_archive::backup::Manifest;
+use node_archive::{Archive, FetchOptions, FormatError, Listing, PointName, Progress, Step};
+use node_base::seams::{Clock, SystemClock};
+use node_tools::output::{self, Format};
+use node_tools::terminal;
 use serde_json::json;
 
 use super::histories::{HistoryChoice, describe};
 use super::place::{Place, in_flags};
 use super::times::{age, exact_time, moment};
 use crate::backup::PARTIAL;
-use crate::output::{self, Format};
-use crate::terminal;
 
 /// A point that is further ahead of this machine's clock may have been dated by a wrong clock.
 const CLOCK_SKEW_MAX_MS: i64 = 60_000;

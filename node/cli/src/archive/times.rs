@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use node_core::archive::PointName;
-use node_core::config::units::{TimeError, parse_time, rounded_duration};
-use node_core::seams::{Clock, SystemClock};
+use node_archive::PointName;
+use node_base::config::units::{TimeError, parse_time, rounded_duration};
+use node_base::seams::{Clock, SystemClock};
 
 /// Reads `--at` as milliseconds since 1970.
 pub fn moment(text: &str) -> Result<i64, TimeError> {

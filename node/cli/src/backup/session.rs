@@ -7,14 +7,13 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use model::{GroupId, NodeId};
-use node_core::backup::{Indexes, KEEP_INTERVAL, NodeCut, NodeError, NodeReply, Session};
+use node_archive::backup::{Indexes, KEEP_INTERVAL, NodeCut, NodeError, NodeReply, Session};
+use node_tools::http::{NotAllowed, NotCaughtUp};
+use node_tools::{delete, http, post};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-
-use crate::http::{NotAllowed, NotCaughtUp};
-use crate::{delete, http, post};
 
 pub struct HttpSession {
     id: u64,

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::try_join_all;
 use model::{GroupId, NodeId};
 use node_admin::views::Cluster;
-use node_core::backup::{self, Look, NodeReply, Obstacle, Obstacles, retried};
-use node_core::cluster::{GroupReport, NodeReport};
+use node_archive::backup::{self, Look, NodeReply, Obstacle, Obstacles, retried};
+use node_cluster::{GroupReport, NodeReport};
+use node_tools::discover::Nodes;
+use node_tools::get;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::session::{HttpSession, node_error};
-use crate::discover::Nodes;
-use crate::get;
 
 /// A pause fails during an election.
 const PAUSES_MAX: u32 = 15;

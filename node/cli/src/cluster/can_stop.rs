@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use node_admin::views::{CanStop, RiskView};
-use node_core::config::units::parse_duration;
+use node_base::config::units::parse_duration;
+use node_tools::output::{Format, print, table};
+use node_tools::{get, http};
 use tokio::time::{Instant, sleep};
-
-use crate::output::{Format, print, table};
-use crate::{get, http};
 
 const POLL: Duration = Duration::from_millis(500);
 

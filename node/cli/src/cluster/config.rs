@@ -6,11 +6,10 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use model::config;
-use node_core::cluster::{Setting, SettingChanged, SettingsChange, unknown_setting};
-
-use crate::output::{Format, print, table, time};
-use crate::quantity::kafka_settings;
-use crate::{get, post};
+use node_cluster::{Setting, SettingChanged, SettingsChange, unknown_setting};
+use node_tools::output::{Format, print, table, time};
+use node_tools::quantity::kafka_settings;
+use node_tools::{get, post};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -4,11 +4,11 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use node_core::cluster::{FeatureChange, FeatureReport};
+use node_cluster::{FeatureChange, FeatureReport};
+use node_tools::output::{Format, print, table};
+use node_tools::{get, post};
 
 use crate::acl::warn_if_lenient;
-use crate::output::{Format, print, table};
-use crate::{get, post};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -7,12 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures::future::join_all;
 use node_admin::views::{self, ArchiveHealth, Cluster, Finding, FindingView, Severity};
-use node_core::monitor::archive_age;
+use node_services::monitor::archive_age;
+use node_tools::output::{Format, list, pairs, print};
+use node_tools::{context, get, http, terminal};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-
-use crate::output::{Format, list, pairs, print};
-use crate::{context, get, http, terminal};
 
 const POLL: Duration = Duration::from_millis(200);
 

@@ -4,13 +4,12 @@ use std::process::ExitCode;
 
 use clap::Args;
 use model::NodeId;
-use node_core::recovery::{
+use node_services::recovery::{
     RecoveredLog, RecoveryOutcome, RecoveryReport, RecoveryRequest, RecoveryState, ResolvedTransaction,
 };
+use node_tools::http;
+use node_tools::output::{Format, list, pairs, print, table};
 use serde_json::json;
-
-use crate::http;
-use crate::output::{Format, list, pairs, print, table};
 
 const CONFIRMATION: &str = "\
 Nothing was changed. To carry out this plan, repeat the command with --yes.

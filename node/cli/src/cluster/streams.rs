@@ -3,11 +3,10 @@
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use node_core::queues::Streams;
+use node_queues::Streams;
+use node_tools::output::{Format, print};
+use node_tools::{get, post};
 use serde_json::json;
-
-use crate::output::{Format, print};
-use crate::{get, post};
 
 const PATH: &str = "/v1/cluster/streams";
 

@@ -1,10 +1,9 @@
 //! Nodes as `node ls` and `node describe` show them to people. A figure that is not known is `-`.
 
-use node_core::cluster::NodeReport;
-use node_core::seams::formats::NODE_STATE;
-
-use crate::output::{bytes, pairs};
-use crate::terminal;
+use node_base::seams::formats::NODE_STATE;
+use node_cluster::NodeReport;
+use node_tools::output::{bytes, pairs};
+use node_tools::terminal;
 
 /// One row for each node.
 pub fn table(nodes: &[NodeReport]) -> String {

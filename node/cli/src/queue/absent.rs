@@ -1,10 +1,10 @@
 //! Warnings of names that do not exist, where a command succeeds all the same and a typing error would go unnoticed.
 //! Never fails a command: if a node does not answer, there is no warning.
 
-use node_core::queues::{BindingReport, DestinationKind, ExchangeReport, Scalar, Values, VhostReport};
-
-use crate::output::warn;
-use crate::{get, segment};
+use node_queues::{BindingReport, DestinationKind, ExchangeReport, Scalar, Values, VhostReport};
+pub use node_tools::http::listed;
+use node_tools::output::warn;
+use node_tools::{get, segment};
 
 /// The arguments and policy keys whose value names an exchange.
 const EXCHANGE_KEYS: [&str; 3] = ["x-dead-letter-exchange", "dead-letter-exchange", "alternate-exchange"];
@@ -54,9 +54,4 @@ pub fn binding(wanted: &BindingReport, keys: &[String]) {
         _ => format!(" with the key {key:?}; other keys are {:?}", &keys[..keys.len().min(KEYS_SHOWN)]),
     };
     warn(format!("nothing was removed: there is no binding from {source} to {destination}{detail}"));
-}
-
-/// The list at `path`, if the node returns it.
-pub async fn listed<T: serde::de::DeserializeOwned>(address: &str, path: &str) -> Option<Vec<T>> {
-    get(address, path).await.ok()?.json().ok()
 }

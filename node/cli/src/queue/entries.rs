@@ -1,9 +1,8 @@
 //! What `flotilla queue describe` and `peek` show of a Redis stream, a JetStream stream or a bucket.
 
-use node_core::delivery::{CursorFigures, NamedCursorReport};
-use node_core::queues::{EntryForm, EntryPage, EntryReport};
-
-use crate::output::{bytes, known, table, time};
+use node_delivery::{CursorFigures, NamedCursorReport};
+use node_queues::{EntryForm, EntryPage, EntryReport};
+use node_tools::output::{bytes, known, table, time};
 
 pub fn entries(form: EntryForm, page: &EntryPage) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());

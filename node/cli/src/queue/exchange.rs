@@ -5,13 +5,13 @@ use std::process::ExitCode;
 use clap::builder::PossibleValue;
 use clap::{Args, Subcommand};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::queues::{ArgumentsOf, DestinationKind, ExchangeReport};
+use node_queues::{ArgumentsOf, DestinationKind, ExchangeReport};
+use node_tools::output::{print, table};
+use node_tools::quantity::{argument, arguments};
+use node_tools::{Admin, Output, get, post};
 use serde_json::json;
 
 use super::{At, Binding, absent, bind, features, remove, shown, unbind};
-use crate::output::{print, table};
-use crate::quantity::{argument, arguments};
-use crate::{Admin, Output, get, post};
 
 #[derive(Debug, Args)]
 pub struct Options {

@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use node_core::config::units::{SeekTo, Whence};
-use node_core::queues::{EntryForm, EntryPage, MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
+use node_base::config::units::{SeekTo, Whence};
+use node_queues::{EntryForm, EntryPage, MessageReport, PeekState, QueueChange, QueueCounts, Redriven, Trimmed};
+use node_tools::output::{Format, bytes, counted, escape, escapes_bodies, note, print, table, time, write};
+use node_tools::{get, post, segment};
 use serde_json::json;
 
 use super::{At, entries, kind_name, report};
-use crate::output::{Format, bytes, counted, escape, escapes_bodies, note, print, table, time, write};
 use crate::whence::{hint, understood, whence};
-use crate::{get, post, segment};
 
 #[derive(Debug, Args)]
 pub struct Peek {

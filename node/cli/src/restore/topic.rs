@@ -14,10 +14,12 @@ use indicatif::ProgressBar;
 use model::GroupId;
 use model::controller::{ControllerMachine, Image, Topic};
 use model::record::BatchKind;
-use node_core::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest, find_topic};
-use node_core::message::{Content, PROPERTIES};
-use node_core::queues::StreamDeclaration;
-use node_core::seams::{Clock, SystemClock};
+use node_archive::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest, find_topic};
+use node_base::message::{Content, PROPERTIES};
+use node_base::seams::{Clock, SystemClock};
+use node_client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
+use node_queues::StreamDeclaration;
+use node_tools::{client_of, output, terminal};
 use serde_json::json;
 use wire::compression::Compression;
 use wire::kafka::ErrorCode;
@@ -25,9 +27,6 @@ use wire::kafka::batch::{Batch, BatchBuilder, HEADER_BYTES, Record};
 
 use self::shares::{ShareStarts, saved_starts};
 use super::{Options, SOON_MS, TORN_WARNING, verify};
-use crate::client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
-use crate::client_of;
-use crate::{output, terminal};
 
 /// The configs while the records arrive. The topic's own may be younger than its records, and refuse them.
 const WHILE_LOADING: [(&str, &str); 6] = [

@@ -8,9 +8,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use futures::future::BoxFuture;
-use node_core::Error;
-use node_core::config::Config;
-use node_core::seams::{Listener, Net, Stream, TcpNet};
+use node_base::config::Config;
+use node_base::seams::{Listener, Net, Stream, TcpNet};
+use node_server::Error;
 use parking_lot::Mutex;
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;

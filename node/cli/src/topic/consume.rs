@@ -7,14 +7,14 @@ mod reader;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use node_core::config::units::{SeekTo, Whence};
+use node_base::config::units::{SeekTo, Whence};
+use node_client::{Client, Member, Offsets};
+use node_tools::output::{Format, list, warn};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::decoding::RecordDecoder;
 use self::printer::{Layout, Printer};
 use self::reader::Reader;
-use crate::client::{Client, Member, Offsets};
-use crate::output::{Format, list, warn};
 use crate::whence::{offsets, understood, whence};
 
 /// Options of `topic consume`.

@@ -5,9 +5,9 @@ use std::ffi::OsStr;
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
-use node_core::config::units::Whence;
+use node_base::config::units::Whence;
+use node_tools::output::Format;
 
-use crate::output::Format;
 use crate::whence::whence;
 
 /// One value of `-o`.

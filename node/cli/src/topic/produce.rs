@@ -12,15 +12,15 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::{ProgressBar, ProgressStyle};
-use node_core::config::units::{ByteSize, parse_duration};
+use node_base::config::units::{ByteSize, parse_duration};
+use node_client::Client;
+use node_tools::output::{Format, counted, print};
 use tokio::sync::mpsc::Receiver;
 use wire::compression::Compression;
 
 use self::input::{Lines, Splitter};
 use self::writer::{Record, Writer};
 use super::escape::unescape;
-use crate::client::Client;
-use crate::output::{Format, counted, print};
 
 /// Options of `topic produce`.
 #[derive(Debug, Args)]

@@ -8,11 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use model::balance::{Carrier, DiskSpace, Disks, Fleet, Move, Piece, plan_replication};
 use model::{NodeId, PartitionIndex};
-use node_core::cluster::{RAISE_REPLICAS, two_replicas_warning};
+use node_client::Client;
+use node_cluster::{RAISE_REPLICAS, two_replicas_warning};
+use node_tools::output::counted;
 use wire::kafka::messages::MetadataResponse;
-
-use crate::client::Client;
-use crate::output::counted;
 
 const POLL: Duration = Duration::from_millis(200);
 /// The default reserve of a node. Kafka's protocol does not report the real one, which the cluster's own check uses.

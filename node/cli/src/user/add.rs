@@ -8,7 +8,9 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 use node_admin::{AclEntry, Changed, UserChanged, UserReport};
-use node_core::access::UserIdentities;
+use node_cluster::access::UserIdentities;
+use node_tools::output::{Format, note, print, warn};
+use node_tools::{Response, get, http, post};
 use serde_json::{Value, json};
 
 use super::application::{Application, Existing};
@@ -16,9 +18,7 @@ use super::client_files::{self, Endpoints, PendingFiles};
 use super::identity::{self, IdentityOptions};
 use super::{Role, new_password, report};
 use crate::acl::{is_closed, warn_if_lenient};
-use crate::output::{Format, note, print, warn};
 use crate::security::warn_of_lagging;
-use crate::{Response, get, http, post};
 
 #[derive(Debug, Args)]
 pub struct NewUser {

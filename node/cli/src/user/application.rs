@@ -5,10 +5,9 @@ use anyhow::{bail, ensure};
 use model::controller::internal::STRINGS_TOPIC;
 use model::controller::security::{ANY, Acl, Grant, Kind, Operation, Role, USER_TYPE};
 use node_admin::{AclEntry, GrantEntry, UserReport};
-use node_core::queues::{ExchangeReport, VhostReport};
+use node_queues::{ExchangeReport, VhostReport};
+use node_tools::get;
 use serde::Deserialize;
-
-use crate::get;
 
 /// By default, the dead-letter topic of a share group must have this prefix.
 const DEAD_LETTERS: &str = "dlq.";

@@ -10,13 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use node_admin::SecurityReport;
 use node_admin::views::Cluster;
-use node_core::cluster::NodeAddresses;
-use node_core::config::units::HostPort;
-use node_core::seams::tls::Pem;
-
-use crate::common::files::{NewFile, create_all};
-use crate::output::warn;
-use crate::{credentials, get, http, segment};
+use node_base::config::units::HostPort;
+use node_base::seams::tls::Pem;
+use node_cluster::NodeAddresses;
+use node_tools::files::{NewFile, create_all};
+use node_tools::output::warn;
+use node_tools::{credentials, get, http, segment};
 
 const CA_FILE: &str = "ca.pem";
 

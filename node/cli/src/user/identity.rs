@@ -4,12 +4,11 @@ use anyhow::{bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use node_admin::TokenReport;
-use node_core::access::{UserIdentities, parse_nkey};
-use node_core::manifest::ApplyReport;
+use node_cluster::access::{UserIdentities, parse_nkey};
+use node_services::manifest::ApplyReport;
+use node_tools::output::{Format, pairs, print, time};
+use node_tools::post;
 use serde_json::json;
-
-use crate::output::{Format, pairs, print, time};
-use crate::post;
 
 #[derive(Debug, Args)]
 pub struct IdentityOptions {

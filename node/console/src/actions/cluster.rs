@@ -2,7 +2,7 @@
 
 use maud::html;
 use model::controller::OperationState;
-use node_core::cluster::NodeReport;
+use node_cluster::NodeReport;
 
 use super::Field::Choice;
 use super::{Action, Step, paragraph};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use maud::html;
 use model::controller::ConfigResource;
-use node_core::cluster::unknown_setting;
-use node_core::config::units::kafka_setting;
+use node_base::config::units::kafka_setting;
+use node_cluster::unknown_setting;
 
 use super::Field::{Key, Keys};
 use super::{Action, Step, keys};

@@ -1,9 +1,9 @@
 //! Redrives, moves and deletes named cursors.
 
 use maud::html;
-use node_core::access::{Delete, Read};
-use node_core::delivery::CursorRedriven;
-use node_core::queues::EntryForm;
+use node_cluster::access::{Delete, Read};
+use node_delivery::CursorRedriven;
+use node_queues::EntryForm;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};

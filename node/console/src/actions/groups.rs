@@ -1,9 +1,9 @@
 //! Resets, rebalances and deletes consumer groups.
 
 use maud::html;
-use node_core::access::{Delete, GroupName, Read};
-use node_core::config::units::{SeekTo, Whence};
-use node_core::groups::Reset;
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::access::{Delete, GroupName, Read};
+use node_groups::Reset;
 
 use super::Field::Line;
 use super::{Action, Step, hidden, paragraph};

@@ -2,7 +2,7 @@
 //! In the field `configs`, the input of `retention.ms` is the parameter `configs.retention.ms`.
 
 use maud::{Markup, html};
-use node_core::config::units::Unit;
+use node_base::config::units::Unit;
 
 use super::hidden;
 use crate::failure::Result;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use maud::html;
-use node_core::access::Write;
-use node_core::config::units::Unit;
-use node_core::log::NewRecord;
-use node_core::message::properties;
-use node_core::queues::publication::PublishRequest;
+use node_base::config::units::Unit;
+use node_base::message::properties;
+use node_cluster::access::Write;
+use node_cluster::log::NewRecord;
+use node_queues::publication::PublishRequest;
 use serde_json::json;
 use wire::amqp::Properties;
 

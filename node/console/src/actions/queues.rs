@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use model::controller::topology::Queue;
-use node_core::access::{Read, Write};
-use node_core::delivery::require_cursor;
+use node_cluster::access::{Read, Write};
+use node_delivery::require_cursor;
 
 use super::Field::{self, Line};
 use super::{Action, Step, hidden, paragraph};

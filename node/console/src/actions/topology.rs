@@ -8,10 +8,10 @@ use model::controller::security::Resource;
 use model::controller::topology::TopologyChange;
 use model::controller::{NewTopic, TopologyCommand};
 use model::exchange::Binding;
-use node_core::access::{Configure, Delete, Run};
-use node_core::cluster::{RAISE_REPLICAS, random_topic_id};
-use node_core::config::units::{SeekTo, Whence, kafka_setting};
-use node_core::queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Values};
+use node_base::config::units::{SeekTo, Whence, kafka_setting};
+use node_cluster::access::{Configure, Delete, Run};
+use node_cluster::{RAISE_REPLICAS, random_topic_id};
+use node_queues::{ArgumentsOf, BindingReport, DestinationKind, ExchangeDeclaration, QueueDeclaration, Values};
 
 use super::Field::{self, Choice, Keys, Line, Lines};
 use super::{Action, Step, keys, paragraph};

@@ -3,8 +3,8 @@
 use maud::html;
 use model::controller::TopologyCommand;
 use model::controller::topology::TopologyChange;
-use node_core::access::Run;
-use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
+use node_cluster::access::Run;
+use node_queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 
 use super::Field::{Choice, Keys, Line};
 use super::topology::{NAME, VHOST, arguments, understood};

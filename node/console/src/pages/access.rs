@@ -1,8 +1,8 @@
 //! Users and their rules, what those refuse, and why. Only shows: rules are changed with the commands that it names.
 use maud::{Markup, html};
 use model::controller::security::{Asker, Authorization, Kind, Operation, Resource, Role, Security, User};
-use node_core::access::UserIdentities;
-use node_core::cluster::{Decision, MissingRight};
+use node_cluster::access::UserIdentities;
+use node_cluster::{Decision, MissingRight};
 
 use crate::failure::{Failure, Result};
 use crate::frame::Page;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use model::controller::Topic;
-use node_core::access::{Permit, Read};
-use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{BrowseDirection, FOLLOWED_MAX, RecordFilter, Search};
-use node_core::queues::EntryQuery;
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::access::{Permit, Read};
+use node_cluster::log::{BrowseDirection, FOLLOWED_MAX, RecordFilter, Search};
+use node_queues::EntryQuery;
 
 use crate::decoding::RecordDecoder;
 use crate::failure::Result;

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 use model::controller::{Operation, OperationKind, OperationState};
 use model::{GroupId, NodeId};
-use node_core::config::units::{SeekTo, Whence};
-use node_core::log::LogState;
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::log::LogState;
 
 use crate::failure::Result;
 use crate::frame::Page;

@@ -1,7 +1,7 @@
 //! The settings that the cluster stores, for all nodes or for one, and their latest changes.
 
 use maud::{Markup, html};
-use node_core::cluster::Setting;
+use node_cluster::Setting;
 
 use crate::failure::Result;
 use crate::frame::Page;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use node_core::cluster::ListenerKind;
+use node_cluster::ListenerKind;
 
 use crate::frame::Page;
 use crate::request::Request;

@@ -2,11 +2,11 @@
 
 use maud::{Markup, html};
 use model::controller::quotas::{Quotas, quota_value};
-use node_core::cluster::{
+use node_base::config::units::show_quota;
+use node_cluster::{
     BlockedConnections, ChannelReport, Channels, ClientReport, ClientScope, ClientTraffic, ConnectionReport,
     UserTraffic,
 };
-use node_core::config::units::show_quota;
 
 use crate::failure::Result;
 use crate::frame::Page;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use model::controller::topology::{DEFAULT_VHOST, LogKind};
-use node_core::monitor::{ConsumedLog, ConsumerKind, ConsumerList, ConsumerStatus};
+use node_services::monitor::{ConsumedLog, ConsumerKind, ConsumerList, ConsumerStatus};
 
 use crate::failure::Result;
 use crate::frame::Page;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use node_core::access::{Describe, Read};
-use node_core::delivery::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
-use node_core::monitor::Lag;
-use node_core::queues::{EntryForm, EntryReport};
+use node_cluster::access::{Describe, Read};
+use node_delivery::{CursorConsumer, CursorMessage, CursorMessageState, NamedCursorDetail, NamedCursorReport};
+use node_queues::{EntryForm, EntryReport};
+use node_services::monitor::Lag;
 
 use crate::decoding::{Previews, RecordDecoder, binary_position};
 use crate::failure::Result;

@@ -1,7 +1,7 @@
 //! What needs attention: findings and backlogs, the gravest first, and those of one kind folded into one row.
 
 use maud::{Markup, html};
-use node_core::monitor::{Backlog, ConsumerKind, Finding, FindingKind, Severity};
+use node_services::monitor::{Backlog, ConsumerKind, Finding, FindingKind, Severity};
 
 use super::consumers;
 use crate::request::Request;

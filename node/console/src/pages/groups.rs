@@ -3,9 +3,9 @@
 
 use maud::{Markup, html};
 use model::config::share::DEAD_LETTER_TOPIC;
-use node_core::delivery::NamedCursorReport;
-use node_core::groups::{ConsumerGroup, PartitionLag};
-use node_core::monitor::{ChartTarget, Lag, lags_by_member};
+use node_delivery::NamedCursorReport;
+use node_groups::{ConsumerGroup, PartitionLag};
+use node_services::monitor::{ChartTarget, Lag, lags_by_member};
 
 use crate::failure::Result;
 use crate::frame::Page;

@@ -1,7 +1,7 @@
 //! The table of the nodes, and the page of one node.
 
 use maud::{Markup, html};
-use node_core::cluster::{ListenerKind, NodeReport};
+use node_cluster::{ListenerKind, NodeReport};
 
 use super::findings;
 use crate::failure::Result;

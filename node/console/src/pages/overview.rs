@@ -1,7 +1,7 @@
 //! The first page: what is wrong and what to do about it, rates, nodes, and the largest backlogs.
 
 use maud::{Markup, html};
-use node_core::monitor::{ChartTarget, ConsumerList, archive_lines};
+use node_services::monitor::{ChartTarget, ConsumerList, archive_lines};
 
 use super::{connect, consumers, findings, nodes};
 use crate::failure::Result;

@@ -6,12 +6,12 @@ use futures::future::join_all;
 use maud::{Markup, html};
 use model::controller::topology::{LogKind, Queue};
 use model::exchange::Destination;
-use node_core::access::Read;
-use node_core::monitor::ChartTarget;
-use node_core::queues::{
+use node_cluster::access::Read;
+use node_queues::{
     ArgumentsOf, MessageView, PeekState, QueueConsumer, QueueCursorView, QueueReport, QueueStats, STREAM_IN_NAME_ONLY,
     config_in_words,
 };
+use node_services::monitor::ChartTarget;
 
 use super::transactions;
 use crate::decoding::{Previews, RecordDecoder, binary_position};

@@ -8,11 +8,11 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use maud::{Markup, html};
 use model::controller::Topic;
-use node_core::access::{Permit, Read};
-use node_core::config::units::{SeekTo, Whence};
-use node_core::log::{LabelledRecord, RecordView, Uncommitted};
-use node_core::queues::{EntryForm, EntryReport};
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::access::{Permit, Read};
+use node_cluster::log::{LabelledRecord, RecordView, Uncommitted};
 use node_decode::DecodeError;
+use node_queues::{EntryForm, EntryReport};
 use serde_json::Value;
 
 use super::browse::{controls, turn};

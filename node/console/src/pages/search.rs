@@ -3,8 +3,8 @@
 use maud::html;
 use model::controller::Image;
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::access::RequiredAccess;
-use node_core::queues::EntryForm;
+use node_cluster::access::RequiredAccess;
+use node_queues::EntryForm;
 
 use crate::failure::Result;
 use crate::frame::Page;

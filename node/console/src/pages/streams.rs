@@ -3,10 +3,10 @@
 use maud::{Markup, html};
 use model::controller::Topic;
 use model::controller::topology::Queue;
-use node_core::base::Gathered;
-use node_core::delivery::NamedCursorReport;
-use node_core::monitor::{ChartTarget, Lag};
-use node_core::queues::{EntryForm, QueueStats};
+use node_base::Gathered;
+use node_delivery::NamedCursorReport;
+use node_queues::{EntryForm, QueueStats};
+use node_services::monitor::{ChartTarget, Lag};
 
 use super::browse::entry_rows;
 use super::queues::{self, settings, sources};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use model::GroupId;
 use model::controller::{Partition, Source, Topic};
-use node_core::config::units::{SeekTo, Whence};
-use node_core::groups::ConsumerGroup;
-use node_core::log::LogState;
-use node_core::monitor::{ChartTarget, ConsumerStatus, Lag};
+use node_base::config::units::{SeekTo, Whence};
+use node_cluster::log::LogState;
+use node_groups::ConsumerGroup;
+use node_services::monitor::{ChartTarget, ConsumerStatus, Lag};
 
 use super::{consumers, transactions};
 use crate::failure::Result;

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 use model::PartitionIndex;
 use model::controller::Topic;
-use node_core::groups::{TransactionFilter, TransactionReport};
-use node_core::monitor::HeldPartition;
+use node_groups::{TransactionFilter, TransactionReport};
+use node_services::monitor::HeldPartition;
 
 use crate::failure::Result;
 use crate::frame::Page;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use model::controller::topology::DEFAULT_VHOST;
-use node_core::queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
+use node_queues::{ArgumentsOf, PolicyDeclaration, PolicyReport};
 
 use crate::frame::{Page, counts_by_section};
 use crate::listing::{Key, Listing};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use model::stream::{Acknowledgement, LeaseVerdict};
-use node_core::base::PartitionRef;
-use node_core::shares::{PartitionRequest, PartitionResponse};
+use node_base::PartitionRef;
+use node_queues::shares::{PartitionRequest, PartitionResponse};
 use wire::kafka::ErrorCode;
 
 use super::shares::partition_refusal;

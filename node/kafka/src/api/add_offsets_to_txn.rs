@@ -1,5 +1,5 @@
 //! AddOffsetsToTxn (25): adds a group to a transaction, before TxnOffsetCommit sends its offsets.
-use node_core::access::{GroupName, Read};
+use node_cluster::access::{GroupName, Read};
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 

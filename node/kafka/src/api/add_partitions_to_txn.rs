@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn (24): adds partitions to a transaction, before the producer writes to them.
 //! Invariant: if one partition is refused, none is added.
-use node_core::access::{Permit, Write};
-use node_core::base::PartitionRef;
+use node_base::PartitionRef;
+use node_cluster::access::{Permit, Write};
 use wire::kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
 };

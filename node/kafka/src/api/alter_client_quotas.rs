@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaKey, QuotaName};
-use node_core::cluster::NotSet;
+use node_cluster::NotSet;
 use wire::kafka::Str;
 use wire::kafka::messages::alter_client_quotas::{request, response};
 use wire::kafka::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};

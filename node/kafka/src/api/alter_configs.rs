@@ -1,7 +1,7 @@
 //! AlterConfigs (33): a resource has exactly the values given afterwards (deprecated by KIP-339, still in use).
 use model::controller::image::Configs;
 use model::controller::{AlterConfigs, Command, ConfigResource};
-use node_core::cluster::ConfigIntake;
+use node_cluster::ConfigIntake;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_configs::{AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig};
 use wire::kafka::messages::{AlterConfigsRequest, AlterConfigsResponse};

@@ -5,8 +5,8 @@ use model::PartitionIndex;
 use model::controller::internal::STRINGS_TOPIC;
 use model::controller::security::Resource;
 use model::controller::{AlterReplicas, Command, Placing, ReplicaChange, Terms, Wanted};
-use node_core::access::Alter;
-use node_core::cluster::{check_added_replicas, outcome};
+use node_cluster::access::Alter;
+use node_cluster::{check_added_replicas, outcome};
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_partition_reassignments::{
     ReassignablePartition, ReassignablePartitionResponse, ReassignableTopicResponse,

@@ -1,7 +1,7 @@
 //! AlterShareGroupOffsets (91): sets where a share group without members starts to read (KIP-932).
 use std::collections::BTreeMap;
 
-use node_core::access::Read;
+use node_cluster::access::Read;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequestPartition as AskedPartition, AlterShareGroupOffsetsResponsePartition as Partition,

@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use model::controller::security::{Algorithm, SecurityChange};
-use node_core::access::passwords;
+use node_cluster::access::passwords;
 use wire::kafka::messages::alter_user_scram_credentials::{AlterUserScramCredentialsResult, ScramCredentialUpsertion};
 use wire::kafka::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use wire::kafka::{ErrorCode, Str};

@@ -3,8 +3,8 @@ use model::NodeId;
 use model::config::THREE_FOR_TWO;
 use model::controller::image::Configs;
 use model::controller::{Command, ConfigResource};
-use node_core::access::Guarded;
-use node_core::cluster::outcome;
+use node_cluster::access::Guarded;
+use node_cluster::outcome;
 use wire::kafka::{ErrorCode, Str};
 
 use super::control::{self, DEFAULT_TIMEOUT, refuse_twice};

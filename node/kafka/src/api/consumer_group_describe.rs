@@ -6,7 +6,7 @@ use model::assign::TopicPartition;
 use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::{Consumer, ConsumerMember, Group};
-use node_core::access::Describe;
+use node_cluster::access::Describe;
 use wire::kafka::messages::consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions};
 use wire::kafka::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use wire::kafka::{ErrorCode, Str};

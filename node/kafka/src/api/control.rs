@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use model::controller::security::{Operation, SecurityChange};
 use model::controller::{self, Command, Outcome};
-use node_core::access::{self, Guarded, Rate, Run};
-use node_core::base;
-use node_core::cluster::NotSecured;
+use node_cluster::NotSecured;
+use node_cluster::access::{self, Guarded, Rate, Run};
 use tokio::time::{Instant, sleep, timeout};
 use wire::kafka::ErrorCode;
 
-use crate::Call;
 use crate::errors::{KafkaError, Verb};
-use crate::view;
+use crate::{Call, view};
 
 /// The timeout of requests that carry none: Kafka's `request.timeout.ms`.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,7 +21,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 const LEADER_TICK: Duration = Duration::from_millis(2);
 
 /// Splits an outcome by item: one of the functions of `cluster::outcome`.
-type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, base::Error>;
+type Results<R> = fn(Outcome) -> Result<Vec<Result<R, controller::Error>>, node_base::Error>;
 
 /// A client's `timeout_ms`. Clients that send zero or less still expect the change to be made, which takes a commit.
 pub(super) fn clamp_timeout(timeout_ms: i32) -> Duration {

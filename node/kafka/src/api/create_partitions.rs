@@ -1,7 +1,7 @@
 //! CreatePartitions (37): a topic grows (KIP-195).
 use model::controller::{Command, CreatePartitions, MorePartitions};
-use node_core::access::Rate;
-use node_core::cluster::outcome;
+use node_cluster::access::Rate;
+use node_cluster::outcome;
 use tokio::time::Instant;
 use wire::kafka::messages::create_partitions::{CreatePartitionsTopic, CreatePartitionsTopicResult};
 use wire::kafka::messages::{CreatePartitionsRequest, CreatePartitionsResponse};

@@ -1,6 +1,6 @@
 //! DeleteGroups (42): groups of any type without members, and their offsets with them (KIP-229).
 use futures::future::join_all;
-use node_core::access::{Delete, GroupName};
+use node_cluster::access::{Delete, GroupName};
 use wire::kafka::messages::delete_groups::DeletableGroupResult;
 use wire::kafka::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use wire::kafka::{ErrorCode, Str};

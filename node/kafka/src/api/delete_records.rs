@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use node_core::access::Delete;
+use node_cluster::access::Delete;
 use tokio::time::timeout;
 use wire::kafka::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsTopic, DeleteRecordsTopicResult,

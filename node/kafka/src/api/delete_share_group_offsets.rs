@@ -1,7 +1,7 @@
 //! DeleteShareGroupOffsets (92): a share group without members forgets topics (KIP-932).
 use std::collections::{BTreeMap, BTreeSet};
 
-use node_core::access::Read;
+use node_cluster::access::Read;
 use wire::kafka::messages::delete_share_group_offsets::DeleteShareGroupOffsetsResponseTopic as Topic;
 use wire::kafka::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 

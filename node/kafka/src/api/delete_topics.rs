@@ -2,8 +2,8 @@
 use model::TopicId;
 use model::controller::security::Authorization;
 use model::controller::{Command, DeleteTopics, TopicRef};
-use node_core::access::{Delete, Rate};
-use node_core::cluster::outcome;
+use node_cluster::access::{Delete, Rate};
+use node_cluster::outcome;
 use wire::kafka::messages::delete_topics::{DeletableTopicResult, DeleteTopicState};
 use wire::kafka::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use wire::kafka::{ErrorCode, Str, Uuid};

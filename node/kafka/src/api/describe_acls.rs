@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use model::controller::security::{Acl, Resource};
-use node_core::access::Describe;
+use node_cluster::access::Describe;
 use wire::kafka::messages::describe_acls::{AclDescription, DescribeAclsResource};
 use wire::kafka::messages::{DescribeAclsRequest, DescribeAclsResponse};
 

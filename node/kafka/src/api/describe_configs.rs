@@ -4,8 +4,8 @@ use model::controller::image::Configs;
 use model::controller::security::Resource;
 use model::controller::topology::LogKind;
 use model::controller::{ConfigResource, Described, Image};
-use node_core::access::DescribeConfigs;
-use node_core::cluster::{ADMIN_ADDRESS_CONFIG, ListenerKind};
+use node_cluster::access::DescribeConfigs;
+use node_cluster::{ADMIN_ADDRESS_CONFIG, ListenerKind};
 use wire::kafka::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::controller::Duty;
 use model::controller::internal::STRINGS_TOPIC;
 use model::controller::security::Resource;
-use node_core::access::Describe;
-use node_core::cluster::LogDir;
+use node_cluster::LogDir;
+use node_cluster::access::Describe;
 use wire::kafka::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -69,9 +69,10 @@ fn describe(dir: LogDir, wanted: Option<&BTreeSet<(String, i32)>>) -> DescribeLo
 
 #[cfg(test)]
 mod tests {
+    use node_cluster::DirEntry;
+
     use super::*;
     use model::PartitionIndex;
-    use node_core::cluster::DirEntry;
 
     fn dir() -> LogDir {
         let replica =

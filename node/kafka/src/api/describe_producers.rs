@@ -1,6 +1,6 @@
 //! DescribeProducers (61): the producers that a partition remembers and their open transactions, as its leader has
 //! them (KIP-664).
-use node_core::access::Read;
+use node_cluster::access::Read;
 use wire::kafka::Str;
 use wire::kafka::messages::describe_producers::{PartitionResponse, ProducerState, TopicRequest, TopicResponse};
 use wire::kafka::messages::{DescribeProducersRequest, DescribeProducersResponse};

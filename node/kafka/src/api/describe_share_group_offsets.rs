@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use node_core::access::Describe;
-use node_core::base::PartitionRef;
-use node_core::shares::{ShareError, ShareOffset};
+use node_base::PartitionRef;
+use node_cluster::access::Describe;
+use node_queues::shares::{ShareError, ShareOffset};
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequestGroup as AskedGroup, DescribeShareGroupOffsetsRequestTopic as AskedTopic,

@@ -5,8 +5,8 @@ use std::ops::Bound;
 
 use model::GroupId;
 use model::controller::security::Resource;
-use node_core::access::Describe;
-use node_core::base::Leader;
+use node_base::Leader;
+use node_cluster::access::Describe;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::describe_topic_partitions::response::Cursor;
 use wire::kafka::messages::describe_topic_partitions::{

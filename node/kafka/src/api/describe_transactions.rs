@@ -2,8 +2,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use node_core::access::{Describe, TransactionalId};
-use node_core::groups::TransactionReport;
+use node_cluster::access::{Describe, TransactionalId};
+use node_groups::TransactionReport;
 use wire::kafka::messages::describe_transactions::{TopicData, TransactionState};
 use wire::kafka::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use wire::kafka::{ErrorCode, Str};

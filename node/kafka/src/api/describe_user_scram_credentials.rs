@@ -1,7 +1,6 @@
 //! DescribeUserScramCredentials (50): the mechanisms and iterations of users (KIP-554). Never shows a salt or a key.
-use model::controller::security::Resource;
-use model::controller::security::{Algorithm, Security};
-use node_core::access::Describe;
+use model::controller::security::{Algorithm, Resource, Security};
+use node_cluster::access::Describe;
 use wire::kafka::messages::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
 use wire::kafka::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use wire::kafka::{ErrorCode, Str};

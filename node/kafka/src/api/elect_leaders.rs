@@ -3,9 +3,9 @@
 use futures::StreamExt;
 use model::controller::Image;
 use model::controller::security::Resource;
-use node_core::access::Alter;
-use node_core::base::PartitionRef;
-use node_core::cluster::{ClusterAdmin, NEWS_TIMEOUT, TransferError};
+use node_base::PartitionRef;
+use node_cluster::access::Alter;
+use node_cluster::{ClusterAdmin, NEWS_TIMEOUT, TransferError};
 use tokio::time::{Instant, timeout_at};
 use wire::kafka::messages::elect_leaders::{PartitionResult, ReplicaElectionResult};
 use wire::kafka::messages::{ElectLeadersRequest, ElectLeadersResponse};

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use model::NodeId;
 use model::controller::security::Resource;
-use node_core::access::{Describe, TransactionalId};
+use node_cluster::access::{Describe, TransactionalId};
 use wire::kafka::messages::find_coordinator::Coordinator;
 use wire::kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use wire::kafka::{ErrorCode, Str};

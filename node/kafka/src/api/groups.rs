@@ -6,8 +6,8 @@ use model::controller::security::Resource;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Group, Migration, Offset, Who};
 use model::{PartitionIndex, TopicId};
-use node_core::access::Describe;
-use node_core::groups::CoordinatorError;
+use node_cluster::access::Describe;
+use node_groups::CoordinatorError;
 use wire::kafka::subscription::Partitions;
 use wire::kafka::{ErrorCode, Str};
 

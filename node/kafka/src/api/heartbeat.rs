@@ -1,6 +1,6 @@
 //! Heartbeat (12): keeps a classic member's session alive. The response says whether the group is rebalancing.
-use node_core::access::Read;
-use node_core::groups::CoordinatorError;
+use node_cluster::access::Read;
+use node_groups::CoordinatorError;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{HeartbeatRequest, HeartbeatResponse};
 

@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use model::controller::{Command, ConfigOp, ConfigResource, IncrementalAlterConfigs, IncrementalChange, OpKind};
-use node_core::cluster::ConfigIntake;
+use node_cluster::ConfigIntake;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,

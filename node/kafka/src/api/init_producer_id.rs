@@ -1,8 +1,8 @@
 //! InitProducerId (22): ids for idempotent producers, and the next epoch of a transactional id.
 //! Two-phase commit (KIP-939) is refused as by a Kafka that has it turned off.
 use model::transaction::ProducerEpoch;
-use node_core::access::{IdempotentWrite, TransactionalId, Write};
-use node_core::groups::InitProducer;
+use node_cluster::access::{IdempotentWrite, TransactionalId, Write};
+use node_groups::InitProducer;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
 

@@ -1,6 +1,6 @@
 //! LeaveGroup (13): one member, or several from version 3 on, also static ones by their instance ids alone (KIP-345).
 use model::coordinator::{Command, Reply, Who};
-use node_core::access::Run;
+use node_cluster::access::Run;
 use wire::kafka::messages::leave_group::{MemberIdentity, MemberResponse};
 use wire::kafka::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use wire::kafka::{ErrorCode, Str};

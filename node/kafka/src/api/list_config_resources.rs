@@ -1,7 +1,7 @@
 //! ListConfigResources (74): names of what has configs (KIP-1142; version 0 was ListClientMetricsResources).
 use model::controller::ConfigResource::{ClientMetrics, Group};
 use model::controller::security::Resource;
-use node_core::access::DescribeConfigs;
+use node_cluster::access::DescribeConfigs;
 use wire::kafka::messages::list_config_resources::ConfigResource;
 use wire::kafka::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use wire::kafka::{ErrorCode, Str};

@@ -1,8 +1,8 @@
 //! ListOffsets (2): the offset at a position or a time.
 //! Invariant: a special position that is newer than the request's version is refused, never taken for a timestamp.
 use futures::future::join_all;
-use node_core::access::Describe;
-use node_core::log::{Isolation, OffsetSpec};
+use node_cluster::access::Describe;
+use node_cluster::log::{Isolation, OffsetSpec};
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopic, ListOffsetsTopicResponse,
@@ -64,7 +64,7 @@ async fn find(
     topic: &ListOffsetsTopic,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
-) -> Result<node_core::log::OffsetAt, ErrorCode> {
+) -> Result<node_cluster::log::OffsetAt, ErrorCode> {
     let position = position(asked.timestamp, call.version)?;
     let partition = partition_of(call, Describe, &topic.name, asked.partition_index)?;
     let leader_epoch = epoch(asked.current_leader_epoch);

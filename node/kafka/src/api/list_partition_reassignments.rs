@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use model::NodeId;
 use model::controller::security::Resource;
 use model::controller::{Partition, Topic};
-use node_core::access::Describe;
+use node_cluster::access::Describe;
 use wire::kafka::messages::list_partition_reassignments::response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };

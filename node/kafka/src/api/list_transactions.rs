@@ -2,7 +2,7 @@
 //! producer (KIP-664), by the age of their transaction (KIP-994), and by a pattern (KIP-1152).
 use std::collections::BTreeSet;
 
-use node_core::groups::{TransactionReport, compile_pattern};
+use node_groups::{TransactionReport, compile_pattern};
 use wire::kafka::messages::list_transactions::TransactionState;
 use wire::kafka::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use wire::kafka::{ErrorCode, Str};

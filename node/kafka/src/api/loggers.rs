@@ -2,8 +2,8 @@
 //! As in Kafka, a change is not stored: it lasts until the process ends.
 use model::controller::security::Resource;
 use model::controller::{ConfigOp, OpKind};
-use node_core::access::{AlterConfigs, DescribeConfigs};
-use node_core::telemetry::levels;
+use node_base::telemetry::levels;
+use node_cluster::access::{AlterConfigs, DescribeConfigs};
 use tracing::level_filters::LevelFilter;
 use wire::kafka::ErrorCode;
 use wire::kafka::messages::describe_configs::DescribeConfigsResourceResult;

@@ -3,7 +3,7 @@
 use model::assign::TopicPartition;
 use model::controller::{Image, Topic};
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
-use node_core::access::{Permit, Read, Run};
+use node_cluster::access::{Permit, Read, Run};
 use wire::kafka::messages::offset_commit::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };

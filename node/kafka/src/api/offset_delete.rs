@@ -1,7 +1,7 @@
 //! OffsetDelete (47): deletes the offsets of topics that no member of the group subscribes to (KIP-496).
 use model::assign::TopicPartition;
 use model::coordinator::{Code, Command, Reply};
-use node_core::access::{Read, Run};
+use node_cluster::access::{Read, Run};
 use wire::kafka::messages::offset_delete::{
     OffsetDeleteRequestTopic, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };

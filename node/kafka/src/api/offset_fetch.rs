@@ -7,7 +7,7 @@ use model::assign::TopicPartition;
 use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::{Group, Kind, Offset};
-use node_core::access::Describe;
+use node_cluster::access::Describe;
 use wire::kafka::messages::offset_fetch::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,

@@ -1,6 +1,6 @@
 //! OffsetForLeaderEpoch (23): where a leader epoch ends, so that a client can see whether its log was cut (KIP-320).
 use futures::future::join_all;
-use node_core::access::Describe;
+use node_cluster::access::Describe;
 use wire::kafka::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderPartition, OffsetForLeaderTopic, OffsetForLeaderTopicResult,
 };

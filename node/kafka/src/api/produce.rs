@@ -11,10 +11,10 @@ use futures::future::BoxFuture;
 use model::controller::{self, Image};
 use model::record::BatchFacts;
 use model::{NodeId, TopicId};
-use node_core::access::{Permit, Rate, TransactionalId, Write};
-use node_core::base::{Error as BaseError, Leader};
-use node_core::groups::{TransactionError, TransactionalProduce};
-use node_core::log::{self, AppendRequest, AppendResult, BatchValidator, ProduceError};
+use node_base::{Error as BaseError, Leader};
+use node_cluster::access::{Permit, Rate, TransactionalId, Write};
+use node_cluster::log::{self, AppendRequest, AppendResult, BatchValidator, ProduceError};
+use node_groups::{TransactionError, TransactionalProduce};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 use wire::kafka::messages::produce::{

@@ -1,7 +1,7 @@
 //! ShareAcknowledge (79): a member's verdicts on records that it holds, or the end of its session (KIP-932).
 use std::collections::BTreeSet;
 
-use node_core::shares::{AcquireLimit, PartitionResponse};
+use node_queues::shares::{AcquireLimit, PartitionResponse};
 use wire::kafka::messages::share_acknowledge::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };

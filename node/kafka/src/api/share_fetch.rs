@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::NodeId;
-use node_core::access::Rate;
-use node_core::delivery::{Acquired, AcquiredRange};
-use node_core::listening::MemoryPermit;
-use node_core::shares::{AcquireLimit, PartitionResponse, ShareFetch};
+use node_cluster::access::Rate;
+use node_cluster::listening::MemoryPermit;
+use node_delivery::{Acquired, AcquiredRange};
+use node_queues::shares::{AcquireLimit, PartitionResponse, ShareFetch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use wire::kafka::ErrorCode;
 use wire::kafka::fetch_writer::{ServedBatch, encode_share_fetch_response};

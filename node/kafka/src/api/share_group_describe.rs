@@ -7,7 +7,7 @@ use model::controller::Image;
 use model::controller::security::Resource;
 use model::coordinator::ConsumerMember;
 use model::coordinator::share::ShareGroup;
-use node_core::access::{Describe, GroupName};
+use node_cluster::access::{Describe, GroupName};
 use wire::kafka::messages::share_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions};
 use wire::kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 use wire::kafka::{ErrorCode, Str};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use model::coordinator::Code;
 use model::limits::{GROUP_ID_BYTES_MAX, NAME_BYTES_MAX};
 use model::{NodeId, PartitionIndex, TopicId};
-use node_core::access::{Action, GroupName, Read};
-use node_core::base::{Error, Leader, PartitionRef};
-use node_core::groups::{CoordinatorError, ShareGroupError};
-use node_core::shares::{PartitionResponse, ShareError};
+use node_base::{Error, Leader, PartitionRef};
+use node_cluster::access::{Action, GroupName, Read};
+use node_groups::{CoordinatorError, ShareGroupError};
+use node_queues::shares::{PartitionResponse, ShareError};
 use wire::kafka::{ErrorCode, Str, Uuid};
 
 use super::groups::code;

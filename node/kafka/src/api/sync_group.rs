@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use model::controller::Image;
 use model::coordinator::{Part, Share, Sync};
-use node_core::access::Read;
-use node_core::groups::{CoordinatorError, SyncResult};
+use node_cluster::access::Read;
+use node_groups::{CoordinatorError, SyncResult};
 use wire::kafka::messages::{SyncGroupRequest, SyncGroupResponse};
 use wire::kafka::{ErrorCode, Str, subscription};
 

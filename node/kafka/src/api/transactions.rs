@@ -1,8 +1,8 @@
 //! Shared by the APIs of transactions: who sends a request, and Kafka's code for a refusal in each API and version.
 //! Invariant: an unknown outcome gets a code that clients repeat. After any other they may abort what is committed.
 use model::transaction::ProducerEpoch;
-use node_core::access::{TransactionalId, Write};
-use node_core::groups::{CoordinatorError, ProducerCall, TransactionError};
+use node_cluster::access::{TransactionalId, Write};
+use node_groups::{CoordinatorError, ProducerCall, TransactionError};
 use wire::kafka::{ApiKey, ErrorCode, Str};
 
 use super::groups;

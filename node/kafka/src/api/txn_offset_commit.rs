@@ -3,7 +3,7 @@
 use model::assign::TopicPartition;
 use model::controller::Topic;
 use model::coordinator::{Commit, Offset};
-use node_core::access::{Permit, Read};
+use node_cluster::access::{Permit, Read};
 use wire::kafka::messages::txn_offset_commit::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,

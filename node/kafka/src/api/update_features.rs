@@ -1,6 +1,6 @@
 //! UpdateFeatures (57): raises or lowers finalized feature levels (KIP-584). Either all updates apply or none does.
 use model::controller::{Command, FeatureUpdate, UpdateFeatures};
-use node_core::cluster::outcome;
+use node_cluster::outcome;
 use wire::kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult};
 use wire::kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use wire::kafka::{ErrorCode, Str};

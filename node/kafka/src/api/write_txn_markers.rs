@@ -2,8 +2,8 @@
 //! It aborts the whole transaction that is open there. Never commits: only a transaction's producer may.
 use model::PartitionIndex;
 use model::transaction::ProducerEpoch;
-use node_core::base::PartitionRef;
-use node_core::groups::NotAborted;
+use node_base::PartitionRef;
+use node_groups::NotAborted;
 use wire::kafka::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };

@@ -5,11 +5,11 @@ use std::time::Duration;
 use model::controller::security::Operation;
 use model::stream::{Delivered, Ephemeral, Id, LeaseVerdict, Leases, NamedCursorView, Receipt, Rules, StreamRefusal};
 use model::subject;
-use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read, Strictly};
-use node_core::delivery::{
+use node_cluster::access::{AlterConfigs, Delete, Describe, Permit, Read, Strictly};
+use node_delivery::{
     Advisory, ConsumerEvent, CursorStart, NamedCursor, PendingQuery, RangeBound, ReadRange, StreamError,
 };
-use node_core::subjects::SubjectError;
+use node_queues::subjects::SubjectError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -4,9 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::stream::UnmetCondition;
 use model::subject;
-use node_core::access::{Delete, Describe, Permit, Rate, Read};
-use node_core::delivery::{self, RangeBound, ReadRange, StreamEntry};
-use node_core::subjects::{PurgeRequest, Recipients, ReplyInbox};
+use node_cluster::access::{Delete, Describe, Permit, Rate, Read};
+use node_delivery::{RangeBound, ReadRange, StreamEntry};
+use node_queues::subjects::{PurgeRequest, Recipients, ReplyInbox};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
@@ -67,7 +67,7 @@ impl Request {
 
 async fn find(
     client: &Client,
-    stream: &Permit<Read, delivery::StreamHandle>,
+    stream: &Permit<Read, node_delivery::StreamHandle>,
     request: &Request,
 ) -> Result<StreamEntry> {
     let (span, pattern) = request.span()?;
@@ -152,7 +152,7 @@ pub async fn direct(client: &Client, names: &str, request: &[u8], inbox: &ReplyI
     client.answer_only(Recipients::ReadersOf(name), inbox, &headers, payload);
 }
 
-fn refuses_direct(client: &Client, stream: &delivery::StreamHandle) -> bool {
+fn refuses_direct(client: &Client, stream: &node_delivery::StreamHandle) -> bool {
     let Ok(listening) = client.session.listening(stream) else { return false };
     let known = client.stream_of(&listening);
     known.has_declined_direct && !known.config.allow_direct
@@ -194,7 +194,7 @@ pub async fn purge(client: &Client, name: &str, request: &[u8]) -> Result<Value>
     Ok(json!({"success": true, "purged": client.session.purge(&stream, purge).await?}))
 }
 
-fn config_unless_sealed(client: &Client, stream: &delivery::StreamHandle) -> Result<Config> {
+fn config_unless_sealed(client: &Client, stream: &node_delivery::StreamHandle) -> Result<Config> {
     let config = StreamConfig::of(&client.session.listening(stream)?).config;
     if config.sealed { Err(UnmetCondition::Sealed.into()) } else { Ok(config) }
 }

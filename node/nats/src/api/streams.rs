@@ -6,9 +6,8 @@ use futures::{StreamExt, stream};
 use model::controller::topology::{BUCKET_PREFIX, SubjectStream};
 use model::level::Level;
 use model::subject;
-use node_core::access::{AlterConfigs, Delete, Describe, Permit, Read};
-use node_core::delivery;
-use node_core::subjects::{BoundStream, StreamFailure};
+use node_cluster::access::{AlterConfigs, Delete, Describe, Permit, Read};
+use node_queues::subjects::{BoundStream, StreamFailure};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -147,7 +146,7 @@ pub async fn info(client: &Client, name: &str, request: &[u8]) -> Result<Value> 
     Ok(answer)
 }
 
-async fn describe(client: &Client, stream: &Permit<Describe, delivery::StreamHandle>) -> Result<Value> {
+async fn describe(client: &Client, stream: &Permit<Describe, node_delivery::StreamHandle>) -> Result<Value> {
     let known = client
         .session
         .listening(stream)
@@ -176,7 +175,7 @@ async fn describe(client: &Client, stream: &Permit<Describe, delivery::StreamHan
 }
 
 /// The streams that a list asks for. A search by subject must not miss a stream that another node has just made.
-async fn listed(client: &Client, listing: &Listing) -> Result<Vec<Permit<Describe, delivery::StreamHandle>>> {
+async fn listed(client: &Client, listing: &Listing) -> Result<Vec<Permit<Describe, node_delivery::StreamHandle>>> {
     let is_asked = |rules: &Arc<SubjectStream>| {
         listing.subject.is_empty() || rules.subjects.iter().any(|pattern| subject::overlap(pattern, &listing.subject))
     };

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::config::REDIS_VALUE;
 use model::stream::{DeletePolicy, Id, IdRefusal, StreamRefusal, WantedId};
-use node_core::access::{Delete, Describe, Permit, Write};
-use node_core::delivery::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
+use node_cluster::access::{Delete, Describe, Permit, Write};
+use node_delivery::{NewEntry, StreamCounters, StreamError, StreamHandle, TrimRequest, TrimStrategy};
 use tokio::sync::oneshot;
 use wire::resp::{Reply, Unknown};
 

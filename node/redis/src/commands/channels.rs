@@ -1,6 +1,6 @@
 //! PUBLISH, SUBSCRIBE and their kin, and PUBSUB.
 //! Invariant: a subscription's messages follow its confirmation, and none follows the confirmation of its end.
-use node_core::subjects::{ChannelKind, ChannelMessage, Confirmation};
+use node_queues::subjects::{ChannelKind, ChannelMessage, Confirmation};
 use wire::resp::{Glob, Reply, Verb};
 
 use super::SENT;

@@ -1,7 +1,7 @@
 //! The pending entries of a group: XPENDING, XCLAIM and XAUTOCLAIM. Bounded: records are sent page by page.
 use model::stream::{Claimed, Count, Id, Pending, Position, Terms, When};
-use node_core::access::{Describe, Permit, Read};
-use node_core::delivery::{ClaimRequest, ClaimTarget, NamedCursor, PendingQuery, StreamError};
+use node_cluster::access::{Describe, Permit, Read};
+use node_delivery::{ClaimRequest, ClaimTarget, NamedCursor, PendingQuery, StreamError};
 use tokio::time::Instant;
 use wire::resp::{Protocol, Reply, shown};
 

@@ -1,7 +1,7 @@
 //! CLUSTER: the slots, spread evenly over the living nodes that have this listener. Any node serves any key, so the
 //! slots only spread clients, and no client is ever redirected.
 use model::NodeId;
-use node_core::cluster::ListenerKind;
+use node_cluster::ListenerKind;
 use wire::resp::{Reply, SLOTS};
 
 use crate::client::Client;

@@ -1,8 +1,8 @@
 //! XDELEX and XACKDEL, and the options that say what a deletion does about the groups: KEEPREF, DELREF and ACKED.
 use model::controller::topology::LogOperation;
 use model::stream::{DeletePolicy, DeleteResult};
-use node_core::access::{Delete, Permit, Read};
-use node_core::delivery::{NamedCursor, StreamHandle};
+use node_cluster::access::{Delete, Permit, Read};
+use node_delivery::{NamedCursor, StreamHandle};
 use wire::resp::Reply;
 
 use crate::client::Client;

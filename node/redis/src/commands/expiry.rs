@@ -1,5 +1,5 @@
 //! EXPIRE, TTL and their relatives, for strings and streams, and the four forms in which Redis writes a time.
-use node_core::keys::ExpireIf;
+use node_queues::keys::ExpireIf;
 use wire::resp::{Reply, Verb, shown};
 
 use crate::client::Client;

@@ -2,8 +2,8 @@
 use model::controller::security::Resource;
 use model::controller::topology::DEFAULT_VHOST;
 use model::stream::Id;
-use node_core::access::{Delete, Describe, Permit, Read};
-use node_core::delivery::{CursorStart, NamedCursor};
+use node_cluster::access::{Delete, Describe, Permit, Read};
+use node_delivery::{CursorStart, NamedCursor};
 use wire::resp::Reply;
 
 use super::append::{LOOKUPS_MAX, deleted_again};

@@ -1,7 +1,7 @@
 //! XLEN and XINFO. A reply that is made of several calls shows no single moment.
 use model::stream::{Id, NamedCursorView, Pending};
-use node_core::access::{Describe, Permit, Read};
-use node_core::delivery::{NamedCursor, PendingQuery, RangeBound, ReadRange, StreamEntry, StreamHandle};
+use node_cluster::access::{Describe, Permit, Read};
+use node_delivery::{NamedCursor, PendingQuery, RangeBound, ReadRange, StreamEntry, StreamHandle};
 use wire::resp::Reply;
 
 use super::claims::rows;

@@ -3,9 +3,9 @@ use std::collections::BTreeSet;
 
 use model::controller::security::Operation;
 use model::controller::topology::LogOperation;
-use node_core::access::{Delete, Permit};
-use node_core::delivery::StreamHandle;
-use node_core::keys::{KeyPage, KeyType};
+use node_cluster::access::{Delete, Permit};
+use node_delivery::StreamHandle;
+use node_queues::keys::{KeyPage, KeyType};
 use wire::resp::{Glob, Reply};
 
 use super::range::GATHERED_BYTES_MAX;

@@ -1,7 +1,7 @@
 //! XRANGE and XREVRANGE. Bounded: a reply beyond `GATHERED_BYTES_MAX` announces its length, and follows page by page.
 use model::controller::topology::LogOperation;
-use node_core::access::{Describe, Permit, Read};
-use node_core::delivery::{RangeBound, ReadRange, StreamHandle};
+use node_cluster::access::{Describe, Permit, Read};
+use node_delivery::{RangeBound, ReadRange, StreamHandle};
 use wire::resp::Reply;
 
 use super::SENT;

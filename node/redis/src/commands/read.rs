@@ -10,8 +10,8 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::GroupId;
 use model::stream::{Id, Position, Terms};
-use node_core::access::{Describe, Permit, Read};
-use node_core::delivery::{
+use node_cluster::access::{Describe, Permit, Read};
+use node_delivery::{
     BlockedRead, ClaimRequest, ClaimTarget, GroupConsumer, Handover, IdleClaim, IdleMessage, NamedCursor, Page,
     RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamHandle, TakeRequest, Waiter, without_count,
 };

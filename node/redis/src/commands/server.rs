@@ -2,8 +2,8 @@
 use std::sync::atomic::Ordering;
 
 use model::controller::security::Resource;
-use node_core::access::AlterConfigs;
-use node_core::subjects::ChannelKind;
+use node_cluster::access::AlterConfigs;
+use node_queues::subjects::ChannelKind;
 use wire::resp::{Reply, shown};
 
 use super::keys::{self, glob};

@@ -1,6 +1,6 @@
 //! The commands that concern one connection: its version of the protocol, its login and its name.
-use node_core::access::{AccessError, PasswordSource};
-use node_core::cluster::CLIENT_NAME_BYTES_MAX;
+use node_cluster::CLIENT_NAME_BYTES_MAX;
+use node_cluster::access::{AccessError, PasswordSource};
 use wire::resp::{Protocol, Reply, Unknown, shown};
 
 use crate::REDIS_VERSION;

@@ -3,8 +3,8 @@ use std::mem::discriminant;
 
 use futures::future::BoxFuture;
 use model::stream::Ttl;
-use node_core::keys::{NewString, SetOutcome, ValueTest};
-use node_core::queues::KeyError;
+use node_queues::KeyError;
+use node_queues::keys::{NewString, SetOutcome, ValueTest};
 use wire::resp::{Reply, Unknown, Verb};
 
 use super::expiry::{TimeForm, invalid_time};

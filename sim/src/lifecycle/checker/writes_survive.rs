@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{GroupId, NodeId, PartitionIndex};
-use node_core::recovery::RecoveryReport;
+use node_services::recovery::RecoveryReport;
 use storage::RowKind;
 use storage::engine::sim::SimDisk;
 

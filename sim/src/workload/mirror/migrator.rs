@@ -10,12 +10,13 @@ use anyhow::{Result, bail};
 use futures::FutureExt;
 use model::PartitionIndex;
 use model::mirror::{MirrorChange, MirrorRefusal};
-use node_core::access::Caller;
-use node_core::base::PartitionRef;
-use node_core::migrations::{self, Migration, MigrationAction, MigrationError, MigrationSource};
-use node_core::migrations::{PartitionStep, StepResult};
-use node_core::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
-use node_core::rooms::Rooms;
+use node_base::PartitionRef;
+use node_cluster::access::Caller;
+use node_delivery::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
+use node_services::migrations::{
+    self, Migration, MigrationAction, MigrationError, MigrationSource, PartitionStep, StepResult,
+};
+use node_services::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;

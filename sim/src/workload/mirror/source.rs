@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use node_core::mirrors::PlacedBatch;
+use node_delivery::mirrors::PlacedBatch;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use wire::compression::Compression;

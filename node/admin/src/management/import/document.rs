@@ -10,7 +10,7 @@ use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::security::Grant;
 use model::controller::topology::{DEFAULT_VHOST, LogKind, SUBJECTS_EXCHANGE, SubjectStream};
 use model::limits::NAME_BYTES_MAX;
-use node_core::queues::{Declaration, Scalar, StreamDeclaration};
+use node_queues::{Declaration, Scalar, StreamDeclaration};
 use regex::bytes::Regex;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::{Map, Value};

@@ -7,7 +7,7 @@ use std::fmt::{self, Display};
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use node_core::queues::STREAM_IN_NAME_ONLY;
+use node_queues::STREAM_IN_NAME_ONLY;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 
 use model::partition::PartitionMachine;
-
-use crate::client::{Client, Offsets};
-use crate::output;
+use node_client::{Client, Offsets};
+use node_tools::output;
 
 /// Where each share group starts in the new topic, by the name of the group.
 #[derive(Default)]

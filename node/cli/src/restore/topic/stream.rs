@@ -12,10 +12,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
 use model::controller::topology::{DEFAULT_VHOST, LogKind};
-use node_core::cluster::ADMIN_ADDRESS_CONFIG;
-use node_core::delivery::LoadStep;
-use node_core::queues::{RestorePlan, RestoreRequest, StreamDeclaration};
-use node_core::seams::{Clock, SystemClock};
+use node_base::seams::{Clock, SystemClock};
+use node_client::{Client, ConfigChange};
+use node_cluster::ADMIN_ADDRESS_CONFIG;
+use node_delivery::LoadStep;
+use node_queues::{RestorePlan, RestoreRequest, StreamDeclaration};
+use node_tools::{client_of, context, credentials, output, post, terminal};
 use raft::backup::Replay;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -23,9 +25,7 @@ use wire::kafka::batch::Batch;
 
 use super::shares::{ShareStarts, saved_starts};
 use super::{Options, Saved, Target};
-use crate::client::{Client, ConfigChange};
 use crate::restore::{SOON_MS, STRINGS_WARNING};
-use crate::{client_of, context, credentials, output, post, terminal};
 
 const ROUTE: &str = "/v1/restores";
 const OLDER_NODE: &str = "the node runs an older version";

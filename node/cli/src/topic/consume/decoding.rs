@@ -4,13 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use node_core::config::units::SeekTo;
+use node_base::config::units::SeekTo;
+use node_client::{Backoff, Client, Error, Position};
 use node_decode::{Decoded, Decoder, SCHEMAS_TOPIC};
+use node_tools::output::warn;
 use tokio::time::Instant;
 use wire::kafka::batch::Record;
-
-use crate::client::{Backoff, Client, Error, Position};
-use crate::output::warn;
 
 /// How long a read of the schemas waits through an election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,12 +8,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use node_decode::Decoded;
+use node_tools::output::{Format, escape, escapes_bodies};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use wire::kafka::batch::Record;
 
 use super::decoding::DecodedRecord;
-use crate::output::{Format, escape, escapes_bodies};
 use crate::topic::escape::{next_byte, unescape};
 
 /// The options of `topic consume` that shape its text.

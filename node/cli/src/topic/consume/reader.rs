@@ -4,9 +4,10 @@
 use std::io::Write;
 use std::time::Duration;
 
+use node_client::{Backoff, Client, Error, Fetched, Offsets, Position};
+
 use super::decoding::RecordDecoder;
 use super::printer::Printer;
-use crate::client::{Backoff, Client, Error, Fetched, Offsets, Position};
 
 const WAIT: Duration = Duration::from_millis(500);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
-use node_core::config::text::{self, TextError};
-use node_core::config::units::ByteSize;
+use node_base::config::text::{self, TextError};
+use node_base::config::units::ByteSize;
 use tokio::sync::mpsc;
 
 const PIECE_BYTES: usize = 64 << 10;

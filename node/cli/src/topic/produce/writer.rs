@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow};
-use node_core::seams::{Clock, SystemClock};
+use node_base::seams::{Clock, SystemClock};
+use node_client::{Client, Error, Producer};
+use node_tools::output::{self, Format};
 use serde::Serialize;
 use wire::compression::Compression;
 use wire::kafka::ErrorCode;
@@ -12,8 +14,6 @@ use wire::kafka::batch::{BatchBuilder, HEADER_BYTES};
 use wire::kafka::partitioner::partition_of_key;
 
 use super::Produce;
-use crate::client::{Client, Error, Producer};
-use crate::output::{self, Format};
 
 const LIMIT: &str = "max.message.bytes";
 /// The most that lengths, time and offset add to a record, and lengths to a header.

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use model::{PartitionIndex, TopicId};
-use node_core::base::PartitionRef;
-use node_core::log::await_successor;
+use node_base::PartitionRef;
+use node_cluster::log::await_successor;
 use tokio::time::{Instant, sleep_until};
 use wire::kafka::ErrorCode;
 

@@ -1,0 +1,192 @@
+//! Fills the stores of a new cluster from a verified backup. The nodes later find each other through their seeds.
+//! Invariant: store ids follow from the backup and the `RestoreOptions`, so folders of different restores refuse each
+//! other.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Buf;
+use model::controller::internal::CONSUMER_OFFSETS;
+use model::controller::topology::LogKind;
+use model::controller::{ControllerMachine, Image, STORAGE_VERSION};
+use model::level::Level;
+use model::{GroupId, NodeId, ReplicaId, StoreId};
+use node_base::compression::codec_of;
+use node_base::peer::directory::Member;
+use node_cluster::bootstrap::Roster;
+use raft::Kind;
+use raft::backup::{Frame, Restore, without_deleted};
+use sha2::{Digest, Sha256};
+use storage::Engine;
+
+use super::expired::ExpiredRecords;
+use super::folder::{BackupFolder, Error, Manifest};
+
+/// More entries than a log gains in a millisecond, on average.
+const ENTRIES_PER_MS: u64 = 16;
+
+/// What the operator chooses for the new cluster.
+pub struct RestoreOptions {
+    pub cluster_id: String,
+    /// The nodes get the ids 1 to this number; by default as many as the copied cluster had.
+    pub nodes: Option<u32>,
+    /// Records and committed offsets are kept whatever their age, and so is whatever has a TTL but Redis' strings.
+    pub keeps_expired: bool,
+    /// Neither TLS nor a login is required, whatever the copied cluster required.
+    pub is_open: bool,
+}
+
+pub struct NewCluster {
+    pub image: Arc<Image>,
+    pub manifest: Manifest,
+    folder: BackupFolder,
+    controller: Frame,
+    keeps_expired: bool,
+}
+
+impl NewCluster {
+    pub fn plan(folder: BackupFolder, manifest: Manifest, shape: RestoreOptions) -> Result<Self, Error> {
+        let RestoreOptions { cluster_id, nodes, keeps_expired, is_open } = shape;
+        let (frame, mut copied) = folder.controller()?;
+        let nodes = nodes.unwrap_or(copied.nodes.len() as u32);
+        let mut seed = Sha256::new_with_prefix(format!("{cluster_id} {nodes}"));
+        manifest.parts.values().for_each(|part| seed.update(&part.sha256));
+        if keeps_expired {
+            seed.update("keeps expired");
+            copied.keep_expired();
+        }
+        if is_open {
+            seed.update("open");
+            copied.security_mut().switches = Default::default();
+        }
+
+        let store = |node: u32| StoreId((&seed.clone().chain_update(node.to_be_bytes()).finalize()[..]).get_u64());
+        let stores: BTreeMap<_, _> = (1..=nodes).map(|node| (NodeId(node), store(node))).collect();
+        let snapshot = copied.transplant(cluster_id, &stores, &manifest.deleted).map_err(Error::TooFewNodes)?;
+        let controller = frame.with_image(&snapshot);
+        let image = ControllerMachine::restore(snapshot).image();
+        if image.feature(STORAGE_VERSION) > STORAGE_VERSION.max {
+            return Err(Error::Newer);
+        }
+        Ok(Self { image, manifest, folder, controller, keeps_expired })
+    }
+
+    /// The topics that have records older than their retention at `at_ms`.
+    pub fn expired(&self, at_ms: i64) -> Result<Vec<ExpiredRecords>, Error> {
+        let mut expired = Vec::new();
+        for topic in self.image.topics.values().filter(|topic| !topic.is_internal()) {
+            expired.extend(self.folder.expired(&self.manifest, &self.image, topic, at_ms)?);
+        }
+        Ok(expired)
+    }
+
+    /// The streams that a TTL ends by `at_ms`, or some of whose messages. Reads each stream that may have one.
+    pub fn past_ttl(&self, at_ms: i64) -> Vec<&str> {
+        if self.keeps_expired || self.image.require(Level::V5).is_err() {
+            return Vec::new();
+        }
+
+        let mut names = Vec::new();
+        for queue in self.image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()) {
+            let may_have_ttl = queue.kind() == LogKind::RedisStream || queue.kind().has_subjects();
+            // The backup may lack the log, or the first records of a replica that was catching up.
+            if may_have_ttl
+                && let Ok(log) = self.folder.replay(queue.partition_group)
+                && log.machine().stream().has_deadline_by(at_ms)
+            {
+                names.push(queue.name.as_str());
+            }
+        }
+        names
+    }
+
+    /// How many transactions were open, and abort in the new cluster.
+    pub fn aborted_transactions(&self) -> Result<usize, Error> {
+        let shards = self.image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| topic.partitions.iter());
+        let mut aborted = 0;
+        for shard in shards.filter(|shard| self.manifest.parts.contains_key(&shard.group)) {
+            aborted += self.folder.shard(shard.group)?.restore_transactions();
+        }
+        Ok(aborted)
+    }
+
+    /// The bytes that [`Self::fill`] reads for `node`. It reads a partition twice.
+    pub fn bytes_of(&self, node: NodeId) -> u64 {
+        let mut bytes = 0;
+        for (topic, _, placed) in self.image.groups_of_node(node) {
+            let passes = if topic.is_internal() { 1 } else { 2 };
+            bytes += self.manifest.parts.get(&placed.group).map_or(0, |part| passes * part.bytes);
+        }
+        bytes
+    }
+
+    /// Fills the empty store of one of the planned nodes. `progress` gets the bytes of each step.
+    pub async fn fill(&self, node: NodeId, engine: Arc<dyn Engine>, progress: &dyn Fn(u64)) -> Result<(), Error> {
+        self.enrol(node, engine.as_ref())?;
+        let (writer, reader) = storage::open(engine, storage::Options::default())?;
+        let replica = ReplicaId::new(node, 1);
+        // The controller's leader adds the other nodes by itself.
+        let voters = self.image.nodes.values().take(if self.image.nodes.len() < 3 { 1 } else { 3 });
+        let voters = voters.map(|node| node.controller()).collect();
+        let group = GroupId::CONTROLLER;
+        let restore = Restore {
+            group,
+            kind: Kind::Controller,
+            replica,
+            voters,
+            segment: Default::default(),
+            lifts_deadlines: false,
+            compression: None,
+        };
+        let written = restore.write(&writer, &reader, &mut std::iter::once(Ok(self.controller.clone()))).await;
+        written.map_err(Error::at(&self.folder.path_of(group)))?;
+        for (topic, _, placed) in self.image.groups_of_node(node) {
+            let restore = Restore {
+                group: placed.group,
+                kind: if topic.is_internal() { Kind::Coordinator } else { Kind::Partition },
+                replica,
+                voters: placed.wanted().collect(),
+                segment: self.image.retention(topic, Some(node)).segment,
+                // A lock without its TTL would be held for ever.
+                lifts_deadlines: self.keeps_expired && self.image.kind_of(topic) != LogKind::RedisStrings,
+                compression: codec_of(&self.image, topic.id, node),
+            };
+            let path = self.folder.path_of(placed.group);
+            if self.manifest.parts.contains_key(&placed.group) {
+                let count = |frame: &io::Result<Frame>| progress(frame.as_ref().map_or(0, Frame::encoded_bytes));
+                let open = || self.folder.frames(placed.group).map(|frames| frames.inspect(count));
+                let mut frames: Box<dyn Iterator<Item = io::Result<Frame>> + '_> = if topic.is_internal() {
+                    Box::new(open().map_err(Error::at(&path))?)
+                } else {
+                    Box::new(without_deleted(open).map_err(Error::at(&path))?)
+                };
+                restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
+            } else if self.manifest.left_out.contains_key(&placed.group) && !topic.is_internal() {
+                let mut frames = std::iter::once(Ok(self.empty_log()));
+                restore.write(&writer, &reader, &mut frames).await.map_err(Error::at(&path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the place of a log that was left out. A queue numbers its dead letters by the index of its log, and their
+    /// targets drop numbers that they have passed. So the new log begins beyond any index of the lost one.
+    fn empty_log(&self) -> Frame {
+        let taken_ms = self.manifest.time.parse().map_or(0, jiff::Timestamp::as_millisecond);
+        Frame::of_empty_log(1 + taken_ms.unsigned_abs() * ENTRIES_PER_MS)
+    }
+
+    /// Writes what a node stores when it joins a cluster.
+    fn enrol(&self, node: NodeId, engine: &dyn Engine) -> Result<(), storage::Error> {
+        let cluster = self.image.cluster_id.clone();
+        let owner = storage::Owner { node, cluster: Some(cluster.clone()) };
+        storage::identity::claim(engine, &owner, self.image.nodes[&node].store)?;
+        storage::identity::raise(engine, self.image.feature(STORAGE_VERSION).unsigned_abs().into())?;
+        let members =
+            self.image.nodes.values().map(|one| Member { node: one.id, store: one.store, address: String::new() });
+        let roster =
+            Roster { cluster, replica: ReplicaId::new(node, 1), founders: Vec::new(), members: members.collect() };
+        storage::roster::write(engine, &roster)
+    }
+}

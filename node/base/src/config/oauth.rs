@@ -1,0 +1,132 @@
+//! The sections `[oauth.NAME]`, each of which names an issuer of tokens. The operator chooses the names, so these
+//! settings are not in the table of `keys`. No message repeats a URL, which could contain a password.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use hyper::Uri;
+
+use super::units::{Raw, Setting};
+
+const PORTS: [&str; 5] = ["kafka", "amqp", "redis", "nats", "admin"];
+const NAME_BYTES_MAX: usize = 32;
+pub const URL_RULE: &str = "must be an https:// URL (or http:// on loopback) without a user name or password";
+
+/// An issuer whose tokens a node accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Issuer {
+    /// The exact value of the claim `iss`.
+    pub url: String,
+    /// A value that the claim `aud` must contain.
+    pub audience: String,
+    /// The claim that identifies a user.
+    pub claim: String,
+    /// The URL or the path of the key set. `None` means OpenID Connect Discovery.
+    pub keys: Option<String>,
+    /// Replaces the system's CAs for requests to the issuer.
+    pub ca: Option<PathBuf>,
+    /// Contains a token that is sent to the URL in `keys`, and nowhere else.
+    pub bearer_file: Option<PathBuf>,
+    /// The ports that accept the issuer's tokens.
+    pub ports: Vec<String>,
+}
+
+impl Default for Issuer {
+    fn default() -> Self {
+        Self {
+            url: String::new(),
+            audience: String::new(),
+            claim: "sub".to_owned(),
+            keys: None,
+            ca: None,
+            bearer_file: None,
+            ports: PORTS.map(str::to_owned).into(),
+        }
+    }
+}
+
+impl Issuer {
+    pub fn serves(&self, port: &str) -> bool {
+        self.ports.iter().any(|own| own == port)
+    }
+
+    pub fn keys_url(&self) -> Option<&str> {
+        self.keys.as_deref().filter(|keys| keys.contains("://"))
+    }
+
+    pub(super) fn set(&mut self, key: &str, raw: &Raw) -> Result<(), String> {
+        match key {
+            "issuer" => self.url = Setting::read(raw)?,
+            "audience" => self.audience = Setting::read(raw)?,
+            "claim" => self.claim = Setting::read(raw)?,
+            "keys" => self.keys = Setting::read(raw)?,
+            "ca" => self.ca = Setting::read(raw)?,
+            "bearer_file" => self.bearer_file = Setting::read(raw)?,
+            "ports" => self.ports = Setting::read(raw)?,
+            _ => return Err(format!("unknown setting; an issuer has {}", self.show().map(|(key, _)| key).join(", "))),
+        }
+        Ok(())
+    }
+
+    /// Each key with its value as a TOML literal.
+    pub(super) fn show(&self) -> [(&'static str, String); 7] {
+        [
+            ("issuer", self.url.show()),
+            ("audience", self.audience.show()),
+            ("claim", self.claim.show()),
+            ("keys", self.keys.show()),
+            ("ca", self.ca.show()),
+            ("bearer_file", self.bearer_file.show()),
+            ("ports", self.ports.show()),
+        ]
+    }
+
+    /// Each key that cannot work, with the reason.
+    pub(super) fn problems(&self) -> Vec<(&'static str, &'static str)> {
+        let mut problems = Vec::new();
+        for (key, value) in [("issuer", &self.url), ("audience", &self.audience), ("claim", &self.claim)] {
+            if value.is_empty() {
+                problems.push((key, "must be set"));
+            }
+        }
+        if !self.url.is_empty() && self.keys.is_none() && !is_safe_url(&self.url) {
+            problems.push(("issuer", URL_RULE));
+        }
+        if !self.url.is_empty() && self.audience == self.url {
+            problems.push(("audience", "must differ from the issuer, or the default token of a pod would be accepted"));
+        }
+        if self.keys_url().is_some_and(|url| !is_safe_url(url)) {
+            problems.push(("keys", URL_RULE));
+        }
+        if self.bearer_file.is_some() && self.keys_url().is_none() {
+            problems.push(("bearer_file", "requires a URL in the setting keys, because the token is sent only there"));
+        }
+        if self.ports.is_empty() || self.ports.iter().any(|port| !PORTS.contains(&port.as_str())) {
+            problems.push(("ports", "must list one or more of kafka, amqp, redis, nats and admin"));
+        }
+        problems
+    }
+}
+
+/// Splits `NAME.KEY`.
+pub(super) fn split_setting(setting: &str) -> Result<(&str, &str), String> {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    match setting.split_once('.') {
+        Some((name, key)) if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain) => {
+            Ok((name, key))
+        }
+        _ => Err(format!("expected oauth.NAME.KEY, where NAME has 1 to {NAME_BYTES_MAX} of a-z, 0-9, - and _")),
+    }
+}
+
+/// Whether `url` follows [`URL_RULE`], so that nobody on the network can replace the response.
+pub fn is_safe_url(url: &str) -> bool {
+    let Ok(uri) = url.parse::<Uri>() else { return false };
+    let Some(authority) = uri.authority().filter(|authority| !authority.as_str().contains('@')) else { return false };
+    let host = authority.host().trim_matches(['[', ']']);
+    match uri.scheme_str() {
+        Some("https") => !host.is_empty(),
+        Some("http") => host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()),
+        _ => false,
+    }
+}

@@ -1,0 +1,25 @@
+//! The foundation of a node: its configuration and metrics, the connections to other nodes, and the location of every
+//! Raft group. This crate serves no client, and checks no permission.
+//!
+//! [`Base`] holds the state that all higher crates share. `rpc` defines the requests between nodes, `peer` transports
+//! them, and `router` knows the local replicas and the leaders. `message` converts messages to and from Kafka records.
+//!
+//! The server has no global state, and reaches the network, clocks and disk only through the traits in `seams`. The
+//! simulation replaces their implementations, and runs many nodes in one process.
+#![forbid(unsafe_code)]
+
+mod base;
+pub mod config;
+#[cfg(test)]
+mod golden_tests;
+pub mod log_limit;
+pub mod message;
+pub mod metrics;
+pub mod peer;
+pub mod router;
+pub mod rpc;
+pub mod seams;
+pub mod tasks;
+pub mod telemetry;
+
+pub use base::*;

@@ -1,0 +1,39 @@
+//! The requests and responses that nodes exchange, with one file for each subject. This module only defines and encodes
+//! them; the module `peer` transports them.
+//!
+//! Nodes of different releases exchange these types during a rolling upgrade, so existing encodings must not change.
+//! Where a comment names a *peer format* (the version of the protocol between nodes) or a *storage level* (the
+//! cluster's version of replicated data), the item is used only from that version on.
+pub mod archive;
+pub mod backups;
+pub mod channels;
+pub mod charts;
+pub mod clients;
+pub mod cursors;
+pub mod digests;
+pub mod limits;
+pub mod migrations;
+pub mod mirrors;
+pub mod questions;
+pub mod queues;
+pub mod recovery;
+pub mod repeats;
+pub mod requests;
+pub mod security;
+pub mod streams;
+pub mod subjects;
+pub mod tools;
+pub mod transactions;
+
+use std::io;
+
+use serde::de::DeserializeOwned;
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], max: usize) -> io::Result<T> {
+    decode_version(storage::codec::FIRST, bytes, max)
+}
+
+pub(crate) fn decode_version<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> io::Result<T> {
+    let invalid = |error: storage::Error| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
+    storage::codec::decode_version(version, bytes, max).map_err(invalid)
+}

@@ -1,0 +1,98 @@
+//! The proof that a caller may do something. A room takes the thing that it acts on out of a [`Permit`], so a door can
+//! neither forget to ask nor ask about something else.
+use std::marker::PhantomData;
+use std::ops::Deref;
+
+use model::PartitionIndex;
+use model::controller::security::{Operation, Right};
+use model::controller::{Image, Topic};
+use node_base::PartitionRef;
+
+/// An [`Operation`] as a type, so that a permit to read does not pass for one to write.
+pub trait Action: Copy {
+    const OPERATION: Operation;
+}
+
+macro_rules! actions {
+    ($($(#[$doc:meta])* $name:ident = $operation:ident;)*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug)]
+        pub struct $name;
+
+        impl Action for $name {
+            const OPERATION: Operation = Operation::$operation;
+        }
+    )*};
+}
+
+actions! {
+    Read = Read;
+    Write = Write;
+    Create = Create;
+    Delete = Delete;
+    Alter = Alter;
+    Describe = Describe;
+    DescribeConfigs = DescribeConfigs;
+    AlterConfigs = AlterConfigs;
+    IdempotentWrite = IdempotentWrite;
+    Configure = Configure;
+    /// For a command, which says itself what it does.
+    Run = All;
+}
+
+/// What a permit can be for.
+pub trait Guarded {
+    /// The rights that `operation` on this needs, all of them.
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>>;
+
+    /// The further rights that it needs in a strict cluster. Any other serves a caller without them, and lists them.
+    fn strict_rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        Vec::new()
+    }
+}
+
+/// Makes all the rights of `T` strict.
+pub struct Strictly<T>(pub T);
+
+impl<T: Guarded> Guarded for Strictly<T> {
+    fn rights<'a>(&'a self, _: Operation, _: &'a Image) -> Vec<Right<'a>> {
+        Vec::new()
+    }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        [self.0.rights(operation, image), self.0.strict_rights(operation, image)].concat()
+    }
+}
+
+/// Leave to do `A` to this `T`. It holds for one request: whatever lasts longer asks again.
+#[derive(Clone, Debug)]
+pub struct Permit<A, T> {
+    guarded: T,
+    action: PhantomData<A>,
+}
+
+impl<A, T> Permit<A, T> {
+    /// For the node's own work, and for a room that has asked already. `tests/tidy` forbids it in doors.
+    pub fn node(guarded: T) -> Self {
+        Self { guarded, action: PhantomData }
+    }
+
+    pub fn into_inner(self) -> T {
+        self.guarded
+    }
+}
+
+impl<A> Permit<A, &Topic> {
+    /// A permit for a topic is one for each of its partitions.
+    pub fn partition(&self, index: PartitionIndex) -> Option<Permit<A, PartitionRef>> {
+        self.guarded.partition(index).map(|_| Permit::node(PartitionRef { topic: self.guarded.id, index }))
+    }
+}
+
+impl<A, T> Deref for Permit<A, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.guarded
+    }
+}

@@ -1,0 +1,74 @@
+//! What `flotilla acl check` asks about, as the request that a client would make at its door.
+//! Never has a rule of its own: every right comes from the functions that the doors use.
+use model::controller::Image;
+use model::controller::security::{DEFAULT_EXCHANGE, Kind, Operation, Resource, Right};
+use model::controller::topology::{DEFAULT_VHOST, Exchange, Queue, topic_name};
+use model::exchange::{Args, Routed};
+use node_base::Policies;
+
+use super::Guarded;
+use super::logs::{on_log, on_topic_of};
+
+/// A queue stands for any log through AMQP, and a topic for any log through Kafka, Redis and NATS. Writing to
+/// an exchange with a routing key stands for a publish.
+pub struct CheckedResource<'a>(pub Resource<'a>);
+
+impl CheckedResource<'_> {
+    fn vhost(&self) -> &str {
+        self.0.vhost.as_deref().unwrap_or(DEFAULT_VHOST)
+    }
+
+    fn log<'a>(&self, image: &'a Image) -> Option<&'a Queue> {
+        image.topology.vhost(self.vhost())?.queue(&self.0.name).map(AsRef::as_ref)
+    }
+
+    /// The logs that get a message without headers, if the question is about a publish.
+    fn receivers<'a>(&self, operation: Operation, image: &'a Image) -> Vec<&'a Queue> {
+        let (Kind::Exchange, Operation::Write, Some(key), Some(vhost)) =
+            (self.0.kind, operation, self.0.key.as_deref(), image.topology.vhost(self.vhost()))
+        else {
+            return Vec::new();
+        };
+        let policies = Policies::default();
+        let by_policy = |exchange: &Exchange| {
+            let (_, policy) = policies.of_exchange(&image.topology, self.vhost(), &exchange.name)?;
+            policy.alternate().map(str::to_owned)
+        };
+
+        let exchange = if self.0.name == DEFAULT_EXCHANGE { "" } else { &*self.0.name };
+        let message = Routed { keys: &[key], headers: &Args::new(), waits: false };
+        let route = vhost.route(exchange, &message, by_policy).unwrap_or_default();
+        route.queues.iter().filter_map(|queue| vhost.queue(&queue.name)).map(AsRef::as_ref).collect()
+    }
+}
+
+impl Guarded for CheckedResource<'_> {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let resource: &Resource<'a> = &self.0;
+        let vhost = self.vhost();
+        let is_topic = image.topic(&resource.name).is_some();
+        match (resource.kind, self.log(image)) {
+            (Kind::Queue, Some(queue)) => queue.rights(operation, image),
+            // In `/`, a queue may lie apart from a topic of its name.
+            (Kind::Topic, Some(queue)) if vhost != DEFAULT_VHOST || !is_topic => on_log(queue, operation, image),
+            // Nothing tells that such a name is meant for a stream, so the answer is Kafka's.
+            (Kind::Topic | Kind::Group, _) if vhost == DEFAULT_VHOST => {
+                vec![operation.on(Resource { vhost: None, ..resource.clone() })]
+            }
+            (Kind::Topic, None) if !is_topic => {
+                vec![operation.on(Resource { name: topic_name(vhost, &resource.name).into(), ..resource.clone() })]
+            }
+            _ => [Resource { key: None, ..resource.clone() }, resource.clone()]
+                .into_iter()
+                .map(|resource| operation.on(resource))
+                .chain(self.receivers(operation, image).into_iter().filter_map(|to| on_topic_of(to, operation, image)))
+                .collect(),
+        }
+    }
+
+    fn strict_rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let queue = self.log(image).filter(|_| self.0.kind == Kind::Queue);
+        let logs = queue.into_iter().chain(self.receivers(operation, image));
+        logs.flat_map(|log| log.strict_rights(operation, image)).collect()
+    }
+}

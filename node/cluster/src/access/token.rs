@@ -1,0 +1,198 @@
+//! Logins by OAuth and OpenID Connect tokens (ADR 059). A token is one more way to prove an existing user.
+//!
+//! `jwt` parses the token and checks its claims. `verifier` selects the issuer and checks the signature against the
+//! keys in that issuer's `key_cache`. This file then finds the user that is bound to the token's subject, and gives the
+//! principal the token's expiry, which `Access::admits` enforces. A client learns only that its login failed, and the
+//! audit log has the reason. If the keys cannot be fetched, the client is told to try again.
+mod fetch;
+mod jwt;
+mod key_cache;
+mod refusal;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join};
+use model::controller::security::TokenBinding;
+use model::controller::{Code, Error};
+use node_base::config::Issuer;
+use node_base::rpc::security::IssuerReport;
+use tokio::time::{Instant, sleep};
+
+use super::expiry::Expiry;
+use super::{Access, AccessError, Caller, Principal};
+
+pub use jwt::{Jwk, Jwt};
+pub use refusal::TokenRefusal;
+pub use verifier::Verifier;
+
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A valid token of a user.
+#[derive(Clone, Debug)]
+pub struct VerifiedToken {
+    pub principal: Principal,
+    /// The name of the section `[oauth.NAME]`.
+    pub issuer: String,
+    pub subject: String,
+    /// The claim `exp`. The login lasts longer by the leeway for clocks.
+    pub expires_ms: i64,
+}
+
+/// The part of [`Access`] that deals with tokens.
+#[derive(Clone, Copy)]
+pub struct Tokens<'a> {
+    pub(super) access: &'a Access,
+}
+
+impl<'a> Tokens<'a> {
+    pub fn issuers(self) -> &'a BTreeMap<String, Issuer> {
+        &self.access.0.verifier.issuers
+    }
+
+    /// Whether the caller's port accepts the tokens of any issuer.
+    pub fn has_issuers(self, caller: &Caller) -> bool {
+        self.issuers().values().any(|issuer| issuer.serves(caller.door.listener))
+    }
+
+    /// Whether a credential should be checked as a token.
+    pub fn is_oauth_token(self, credential: &[u8]) -> bool {
+        !self.issuers().is_empty() && Jwt::has_shape(credential)
+    }
+
+    /// `issuer` is the name of a section, or a URL that only one section has.
+    ///
+    /// # Errors
+    /// This node has no such issuer.
+    pub fn binding(self, issuer: &str, subject: &str) -> Result<TokenBinding, Error> {
+        let with_url: Vec<&Issuer> = self.issuers().values().filter(|known| known.url == issuer).collect();
+        match (self.issuers().get(issuer), with_url.as_slice()) {
+            (Some(known), _) | (None, &[known]) => Ok(binding_of(known, subject)),
+            _ => {
+                let names: Vec<&str> = self.issuers().keys().map(String::as_str).collect();
+                let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+                let reason = format!("the issuer must be the NAME of a section [oauth.NAME]; this node has {names}");
+                Err(Error::new(Code::UnacceptableCredential, reason))
+            }
+        }
+    }
+
+    pub fn issuer_name(self, binding: &TokenBinding) -> Option<&'a str> {
+        let found =
+            self.issuers().iter().find(|(_, known)| known.url == binding.issuer && known.claim == binding.claim);
+        found.map(|(name, _)| name.as_str())
+    }
+
+    /// # Errors
+    /// `WrongLogin` or `Unsure`.
+    pub fn log_in_by_token(self, caller: &'a Caller, token: &'a [u8]) -> BoxFuture<'a, Result<Principal, AccessError>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let port = Some(caller.door.listener);
+            let mut refusal = match self.check_token(token, port).await {
+                Ok(verified) => return Ok(verified.principal),
+                Err(refusal) => refusal,
+            };
+
+            self.access.catch_up_before_refusal(began).await?;
+            if matches!(refusal, TokenRefusal::Unbound { .. }) {
+                match self.check_token(token, port).await {
+                    Ok(verified) => return Ok(verified.principal),
+                    Err(current) => refusal = current,
+                }
+            }
+            self.access.note_refusal(caller, "invalid token: ", &refusal);
+            match refusal {
+                TokenRefusal::KeysUnavailable { .. } => Err(AccessError::Unsure),
+                _ => Err(AccessError::WrongLogin),
+            }
+        })
+    }
+
+    /// Checks a token for `port`, or for any port. A refusal is neither delayed nor logged.
+    ///
+    /// # Errors
+    /// The reason why the token proves no user.
+    pub async fn check_token(self, token: &[u8], port: Option<&str>) -> Result<VerifiedToken, TokenRefusal> {
+        let jwt = Jwt::parse(token)?;
+        let candidates = self.access.0.verifier.candidates(&jwt, port)?;
+
+        let mut outcome = self.check_with(&jwt, &candidates[0]).await;
+        for issuer in &candidates[1..] {
+            if outcome.is_ok() {
+                break;
+            }
+            let other = self.check_with(&jwt, issuer).await;
+            if matches!(other, Ok(_) | Err(TokenRefusal::KeysUnavailable { .. } | TokenRefusal::Unbound { .. })) {
+                outcome = other;
+            }
+        }
+        outcome
+    }
+
+    async fn check_with(self, jwt: &Jwt<'_>, name: &str) -> Result<VerifiedToken, TokenRefusal> {
+        let settings = &self.issuers()[name];
+        let expires_ms = jwt.check_lifetime(self.access.clock().wall_ms())?;
+        self.access.0.verifier.check_signature(jwt, name).await?;
+        let subject = jwt.subject(&settings.claim)?.to_owned();
+
+        let issuer = name.to_owned();
+        let image = self.access.image();
+        let Some((name, user)) = image.security().user_bound_to(&binding_of(settings, &subject)) else {
+            return Err(TokenRefusal::Unbound { issuer, subject });
+        };
+        let expiry = Expiry::default();
+        self.access.0.expiries.set(&expiry, Some(expires_ms + jwt::LEEWAY_MS));
+        let principal = Principal::User { name: name.clone(), id: user.id, expiry };
+        Ok(VerifiedToken { principal, issuer, subject, expires_ms })
+    }
+
+    /// Gives `caller` and all its clones the expiry of the new login `renewed`.
+    ///
+    /// # Errors
+    /// `WrongLogin` if the new login is that of another user.
+    pub fn renew(self, caller: &Caller, renewed: &Principal) -> Result<(), AccessError> {
+        if caller.principal != *renewed {
+            self.access.note_refusal(caller, "a login cannot be renewed by another user: ", renewed);
+            return Err(AccessError::WrongLogin);
+        }
+        if let (Principal::User { expiry, .. }, Principal::User { expiry: new, .. }) = (&caller.principal, renewed) {
+            self.access.0.expiries.set(expiry, new.ends_ms());
+        }
+        Ok(())
+    }
+
+    /// How long the caller's login still lasts. `None` unless the login is by token.
+    pub fn time_left(self, caller: &Caller) -> Option<Duration> {
+        let Principal::User { expiry, .. } = &caller.principal else { return None };
+        let left_ms = expiry.ends_ms()?.saturating_sub(self.access.clock().wall_ms());
+        Some(Duration::from_millis(left_ms.max(0).unsigned_abs()))
+    }
+
+    pub fn reports(self) -> BTreeMap<String, IssuerReport> {
+        self.access.0.verifier.reports()
+    }
+}
+
+fn binding_of(issuer: &Issuer, subject: &str) -> TokenBinding {
+    TokenBinding { issuer: issuer.url.clone(), claim: issuer.claim.clone(), subject: subject.to_owned() }
+}
+
+/// Keeps the issuers' keys current, and ends expired logins.
+pub async fn keep_tokens(access: Access, disk: Arc<dyn storage::Engine>) {
+    join(access.0.verifier.keep_keys(&disk), wake_on_expiry(&access)).await;
+}
+
+async fn wake_on_expiry(access: &Access) {
+    loop {
+        sleep(EXPIRY_CHECK_INTERVAL).await;
+        if access.0.expiries.sweep(access.clock().wall_ms()) {
+            // Connections check their logins again, as they do after a change of security.
+            access.0.changes.send_modify(|_| {});
+        }
+    }
+}

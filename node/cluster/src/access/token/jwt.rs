@@ -1,0 +1,162 @@
+//! Parses signed tokens (RFC 7515, RFC 7519) and key sets (RFC 7517). Both come from the network, and are fuzzed.
+//! Invariant: a token never supplies its own key, so the headers `jku`, `jwk`, `x5u` and `x5c` are not read.
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use model::limits::{ISSUER_KEYS_MAX, TOKEN_BYTES_MAX, TOKEN_NAME_BYTES_MAX};
+use model::planted::{self, Bug};
+use node_base::seams::issuers::{PublicKey, SignatureAlgorithm};
+use serde_json::Value;
+
+use super::refusal::TokenRefusal;
+
+/// How far the issuer's clock may differ from the cluster's.
+pub(super) const LEEWAY_MS: i64 = 30_000;
+/// Keeps out the default token of a Kubernetes pod, which lasts a year.
+const TIME_LEFT_MS_MAX: i64 = 24 * 3_600_000;
+
+/// A token whose signature has not been checked.
+pub struct Jwt<'a> {
+    pub(super) algorithm: SignatureAlgorithm,
+    pub(super) key_id: Option<String>,
+    /// The bytes that the signature covers.
+    pub(super) message: &'a [u8],
+    pub(super) signature: Vec<u8>,
+    claims: Value,
+}
+
+impl<'a> Jwt<'a> {
+    /// Tells a token from a password. Base64 of a JSON object starts with the letter `e`.
+    pub(super) fn has_shape(bytes: &[u8]) -> bool {
+        bytes.starts_with(b"e")
+            && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=".contains(byte))
+            && bytes.split(|byte| *byte == b'.').count() == 3
+    }
+
+    /// # Errors
+    /// `TooLarge` or `Malformed`.
+    pub fn parse(token: &'a [u8]) -> Result<Self, TokenRefusal> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(TokenRefusal::TooLarge);
+        }
+        let parts: Vec<&[u8]> = token.splitn(4, |byte| *byte == b'.').collect();
+        let [header, claims, signature] = parts[..] else {
+            return Err(TokenRefusal::Malformed("it must have three parts"));
+        };
+        let message = &token[..header.len() + 1 + claims.len()];
+
+        let header = decode_object(header)?;
+        let algorithm = algorithm_named(&header["alg"])
+            .ok_or(TokenRefusal::Malformed("the algorithm (alg) must be RS256, PS256, ES256 or EdDSA"))?;
+        if header.get("crit").is_some() {
+            return Err(TokenRefusal::Malformed("it requires an extension (crit)"));
+        }
+        let key_id = match &header["kid"] {
+            Value::Null => None,
+            Value::String(id) if id.len() <= TOKEN_NAME_BYTES_MAX => Some(id.clone()),
+            _ => return Err(TokenRefusal::Malformed("the key id (kid) must be a short string")),
+        };
+        Ok(Self { algorithm, key_id, message, signature: decode_part(signature)?, claims: decode_object(claims)? })
+    }
+
+    pub fn is_from(&self, issuer: &str) -> bool {
+        self.claims["iss"].as_str() == Some(issuer)
+    }
+
+    pub fn is_for(&self, audience: &str) -> bool {
+        let is_named = match &self.claims["aud"] {
+            Value::Array(all) => all.iter().any(|one| one.as_str() == Some(audience)),
+            one => one.as_str() == Some(audience),
+        };
+        is_named || planted::is(Bug::TokenAudienceIgnored)
+    }
+
+    /// Returns the claim `exp` in milliseconds.
+    ///
+    /// # Errors
+    /// The token is not valid at `now_ms`.
+    pub fn check_lifetime(&self, now_ms: i64) -> Result<i64, TokenRefusal> {
+        // A time may have a fraction. The cast saturates.
+        let millis = |time: &Value| time.as_f64().map(|seconds| (seconds * 1_000.0) as i64);
+        let expires_ms = millis(&self.claims["exp"]).ok_or(TokenRefusal::Lifetime("it has no expiry time (exp)"))?;
+        if expires_ms <= now_ms - LEEWAY_MS && !planted::is(Bug::TokenExpiryIgnored) {
+            return Err(TokenRefusal::Expired);
+        }
+        if expires_ms > now_ms + TIME_LEFT_MS_MAX + LEEWAY_MS {
+            return Err(TokenRefusal::Lifetime("it has more than a day left"));
+        }
+        if let Some(start) = self.claims.get("nbf")
+            && millis(start).is_none_or(|start_ms| start_ms > now_ms + LEEWAY_MS)
+        {
+            return Err(TokenRefusal::Lifetime("it is not valid yet (nbf)"));
+        }
+        Ok(expires_ms)
+    }
+
+    /// # Errors
+    /// `claim` identifies nobody.
+    pub fn subject(&self, claim: &str) -> Result<&str, TokenRefusal> {
+        let refusal = |rule| TokenRefusal::Claim { claim: claim.to_owned(), rule };
+        let subject = self.claims[claim].as_str().filter(|text| (1..=TOKEN_NAME_BYTES_MAX).contains(&text.len()));
+        let subject = subject.ok_or_else(|| refusal("is missing, too long or not a string"))?;
+
+        // An issuer may let people enter any address. Some issuers send the flag as a string.
+        let flag = &self.claims["email_verified"];
+        if claim == "email" && flag.as_bool() != Some(true) && flag.as_str() != Some("true") {
+            return Err(refusal("is accepted only if email_verified is true"));
+        }
+        Ok(subject)
+    }
+}
+
+fn decode_part(part: &[u8]) -> Result<Vec<u8>, TokenRefusal> {
+    URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenRefusal::Malformed("each part must be unpadded base64url"))
+}
+
+fn decode_object(part: &[u8]) -> Result<Value, TokenRefusal> {
+    let object = serde_json::from_slice::<Value>(&decode_part(part)?).ok().filter(Value::is_object);
+    object.ok_or(TokenRefusal::Malformed("the header and the claims must be JSON objects"))
+}
+
+fn algorithm_named(name: &Value) -> Option<SignatureAlgorithm> {
+    match name.as_str()? {
+        "RS256" => Some(SignatureAlgorithm::Rs256),
+        "PS256" => Some(SignatureAlgorithm::Ps256),
+        "ES256" => Some(SignatureAlgorithm::Es256),
+        "EdDSA" => Some(SignatureAlgorithm::EdDsa),
+        _ => None,
+    }
+}
+
+/// One public key of an issuer.
+#[derive(Clone, Debug)]
+pub struct Jwk {
+    pub(super) id: Option<String>,
+    /// The only algorithm that the key may be used with, if the issuer names one.
+    pub(super) algorithm: Option<SignatureAlgorithm>,
+    pub(super) public: PublicKey,
+}
+
+impl Jwk {
+    /// Skips keys for encryption and keys of unsupported kinds. Returns `None` if `document` is not a key set.
+    pub fn parse_set(document: &[u8]) -> Option<Vec<Self>> {
+        let set: Value = serde_json::from_slice(document).ok()?;
+        Some(set["keys"].as_array()?.iter().filter_map(Self::parse).take(ISSUER_KEYS_MAX).collect())
+    }
+
+    fn parse(key: &Value) -> Option<Self> {
+        if key["use"].as_str().is_some_and(|purpose| purpose != "sig") {
+            return None;
+        }
+        let algorithm = if key["alg"].is_null() { None } else { Some(algorithm_named(&key["alg"])?) };
+
+        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(key[name].as_str()?.trim_end_matches('=')).ok();
+        let number = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
+        let public = match (key["kty"].as_str()?, key["crv"].as_str()) {
+            ("RSA", _) => PublicKey::Rsa { modulus: number("n")?, exponent: number("e")? },
+            ("EC", Some("P-256")) => PublicKey::P256([vec![4], bytes("x")?, bytes("y")?].concat()),
+            ("OKP", Some("Ed25519")) => PublicKey::Ed25519(bytes("x")?),
+            _ => return None,
+        };
+        Some(Self { id: key["kid"].as_str().map(str::to_owned), algorithm, public })
+    }
+}

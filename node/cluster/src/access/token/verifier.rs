@@ -1,0 +1,101 @@
+//! Decides which identity a token proves. Knows the issuers and their keys, but no users.
+//! Invariants: only the keys of the token's own issuer count, and signatures are checked one at a time.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use model::planted::{self, Bug};
+use node_base::config::Issuer;
+use node_base::rpc::security::IssuerReport;
+use node_base::seams::issuers::IssuerClient;
+use storage::Engine;
+
+use super::jwt::Jwt;
+use super::key_cache::KeyCache;
+use super::refusal::TokenRefusal;
+
+pub struct Verifier {
+    pub(super) issuers: BTreeMap<String, Issuer>,
+    /// Has the same names as `issuers`.
+    caches: BTreeMap<String, KeyCache>,
+    client: Arc<dyn IssuerClient>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Verifier {
+    /// Starts with the keys that are stored on `disk`.
+    pub fn load(
+        issuers: BTreeMap<String, Issuer>,
+        client: Arc<dyn IssuerClient>,
+        disk: &dyn Engine,
+    ) -> Result<Self, storage::Error> {
+        let mut caches = BTreeMap::new();
+        for (name, issuer) in &issuers {
+            caches.insert(name.clone(), KeyCache::load(name, issuer, disk)?);
+        }
+        Ok(Self { issuers, caches, client, turn: tokio::sync::Mutex::default() })
+    }
+
+    pub(super) async fn keep_keys(&self, disk: &Arc<dyn Engine>) {
+        let mut loops = Vec::new();
+        for cache in self.caches.values() {
+            loops.push(cache.keep_current(self.client.as_ref(), disk));
+        }
+        join_all(loops).await;
+    }
+
+    /// The names of the issuers that the token is meant for; at least one. Several sections can have the same URL, for
+    /// example one for services and one for people.
+    pub(super) fn candidates(&self, jwt: &Jwt<'_>, port: Option<&str>) -> Result<Vec<String>, TokenRefusal> {
+        let mut issuers: Vec<_> = self.issuers.iter().filter(|(_, issuer)| jwt.is_from(&issuer.url)).collect();
+        if issuers.is_empty() {
+            return Err(TokenRefusal::Foreign("the token's issuer (iss) is not configured on this node"));
+        }
+        issuers.retain(|(_, issuer)| jwt.is_for(&issuer.audience));
+        if issuers.is_empty() {
+            return Err(TokenRefusal::Foreign("the token's audience (aud) does not include the configured audience"));
+        }
+        issuers.retain(|(_, issuer)| port.is_none_or(|port| issuer.serves(port)));
+        if issuers.is_empty() {
+            return Err(TokenRefusal::Foreign("the token's issuer is configured only for other ports"));
+        }
+        Ok(issuers.into_iter().map(|(name, _)| name.clone()).collect())
+    }
+
+    /// `issuer` is one of the token's [`Self::candidates`].
+    pub(super) async fn check_signature(&self, jwt: &Jwt<'_>, issuer: &str) -> Result<(), TokenRefusal> {
+        let cache = &self.caches[issuer];
+        let id = jwt.key_id.as_deref();
+        let mut keys = cache.known(id);
+        if planted::is(Bug::OtherIssuersKeyAccepted) {
+            keys = self.caches.values().flat_map(|cache| cache.known(id)).collect();
+        }
+        if keys.is_empty() {
+            keys = cache.look_up(id).await?;
+        }
+
+        keys.retain(|key| key.algorithm.is_none_or(|only| only == jwt.algorithm));
+        for key in keys {
+            let _turn = self.turn.lock().await;
+            tokio::task::yield_now().await;
+            if self.client.verifies(&key.public, jwt.algorithm, jwt.message, &jwt.signature) {
+                return Ok(());
+            }
+        }
+        if id.is_none() {
+            // Without key ids, a wrong signature is the only sign of a new key.
+            cache.request_fetch();
+        }
+        Err(TokenRefusal::Signature { issuer: issuer.to_owned() })
+    }
+
+    pub(super) fn reports(&self) -> BTreeMap<String, IssuerReport> {
+        let mut reports = BTreeMap::new();
+        for (name, Issuer { url, audience, claim, ports, .. }) in &self.issuers {
+            let ports: BTreeSet<&String> = ports.iter().collect();
+            let settings = serde_json::json!([url, audience, claim, ports]).to_string();
+            reports.insert(name.clone(), IssuerReport { settings, fault: self.caches[name].fault() });
+        }
+        reports
+    }
+}

@@ -1,0 +1,98 @@
+//! The called side of founding and joining: answers probes, takes part in a founding once, takes joiners in.
+use model::controller::Registration;
+use node_base::peer::directory::Registry;
+use node_base::peer::hello::Hello;
+use node_base::peer::identity;
+use node_base::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joined, Joining, Seen};
+use node_base::seams::formats::V20;
+
+use super::admission::{self, Rejection};
+use super::{Bootstrap, Error, Roster};
+
+const REGISTRATION_BYTES_MAX: usize = 64 << 10;
+
+impl Bootstrap {
+    /// Answers a bootstrap request.
+    ///
+    /// # Errors
+    /// This node cannot serve the request, or not yet.
+    pub async fn answer(&self, from: Hello, request: BootstrapRequest) -> Result<BootstrapResponse, Error> {
+        match request {
+            BootstrapRequest::Probe => Ok(BootstrapResponse::Seen(self.seen())),
+            BootstrapRequest::Found(founding) => self.take_part(&founding).map(|()| BootstrapResponse::Founded),
+            BootstrapRequest::Join(joining) if joining.me.node == from.node && joining.me.store == from.store => {
+                self.register_joiner(&from, joining).await
+            }
+            BootstrapRequest::Join(_) => Err(Error::NotItself),
+        }
+    }
+
+    fn seen(&self) -> Seen {
+        let me = self.me();
+        let cluster = self.directory().cluster();
+        let state = self.state.lock();
+        let mut sees: Vec<_> = state.sees.keys().copied().chain([me.node]).collect();
+        sees.sort_unstable();
+        let founded = state.roster.as_ref().filter(|roster| !roster.founders.is_empty());
+        let founding = founded.map(|roster| {
+            let cluster = roster.cluster.clone();
+            let founders = roster.founders.clone();
+            Founding { cluster, founders, storage: self.directory().storage() }
+        });
+        let storage = self.directory().formats().storage;
+        Seen { me, cluster, expect: self.config.bootstrap_expect, sees, founding, storage }
+    }
+
+    /// Accepts a founding that another node decided. Returns once the roster is on disk.
+    pub(super) fn take_part(&self, founding: &Founding) -> Result<(), Error> {
+        let me = self.me();
+        if self.config.cluster_id.as_ref().is_some_and(|configured| *configured != founding.cluster) {
+            return Err(Error::OtherCluster(me.node));
+        }
+        let named = founding.founders.iter().any(|founder| founder.node == me.node && founder.store == me.store);
+        if !named || founding.founders.len() != self.config.bootstrap_expect as usize {
+            return Err(Error::NotFounder(me.node));
+        }
+        // The lowest founder repeats the founding after each of its starts.
+        if self.directory().cluster().is_none() {
+            tracing::info!(
+                cluster = founding.cluster,
+                founders = founding.founders.len(),
+                "joining a new cluster as an initial node"
+            );
+        }
+        self.begin(founding)
+    }
+
+    /// Raises the folder's storage level before it stores the roster, since the first entry may need that level.
+    pub(super) fn begin(&self, founding: &Founding) -> Result<(), Error> {
+        self.raise_storage(founding.storage)?;
+        self.decide(Roster::founded(&self.me(), founding))
+    }
+
+    /// Registers a joining node with the controller. A rejection is a response, not an error.
+    async fn register_joiner(&self, from: &Hello, joining: Joining) -> Result<BootstrapResponse, Error> {
+        let cluster_id = self.directory().cluster().ok_or(Error::NoCluster)?;
+        let cluster = self.cluster.get().ok_or(Error::NoCluster)?;
+        let registration: Registration = storage::codec::decode(&joining.registration, REGISTRATION_BYTES_MAX)?;
+        if registration.id != joining.me.node || registration.store != joining.me.store {
+            return Err(Error::NotItself);
+        }
+        let node = registration.id;
+        match admission::register(cluster, &joining.me, registration).await? {
+            Ok(()) => {}
+            Err(Rejection::Duplicate(_)) if from.formats.newest >= V20 => {
+                self.directory().note_duplicate(from);
+                return Ok(BootstrapResponse::Duplicate(identity::duplicate(node)));
+            }
+            Err(rejection) => return Ok(BootstrapResponse::Never(rejection.to_string())),
+        }
+
+        let image = cluster.image();
+        let replica = image.nodes.get(&node).ok_or(Error::NotRegistered)?.controller();
+        tracing::info!(node = node.0, %replica, "a node is joining the cluster");
+        self.directory().update(Registry::of(&image));
+        let members = self.directory().members();
+        Ok(BootstrapResponse::Joined(Joined { cluster: cluster_id, replica, members }))
+    }
+}

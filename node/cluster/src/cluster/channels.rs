@@ -1,0 +1,49 @@
+//! The AMQP channels of a connection as operators see them. Each channel keeps its own entry up to date, so a look
+//! never waits for a channel that is blocked. Invariant: a channel is listed as long as its [`ListedChannel`] lives.
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use model::GroupId;
+use node_base::rpc::channels::ChannelReport;
+use parking_lot::{Mutex, MutexGuard};
+
+/// The channels of one connection by number. The entry of a closed channel stays empty until its number is used again.
+#[derive(Default)]
+pub(super) struct ChannelList(BTreeMap<u16, Weak<Mutex<ChannelReport>>>);
+
+/// A channel's own entry.
+#[derive(Default)]
+pub struct ListedChannel(Arc<Mutex<ChannelReport>>);
+
+impl ListedChannel {
+    pub fn report(&self) -> MutexGuard<'_, ChannelReport> {
+        self.0.lock()
+    }
+}
+
+impl ChannelList {
+    pub(super) fn add(&mut self, number: u16) -> ListedChannel {
+        let listed = ListedChannel::default();
+        listed.report().number = number;
+        self.0.insert(number, Arc::downgrade(&listed.0));
+        listed
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.values().filter(|channel| channel.strong_count() > 0).count()
+    }
+
+    /// All channels, or only those that consume from `queue` with only these consumers.
+    pub(super) fn reports(&self, queue: Option<GroupId>) -> Vec<ChannelReport> {
+        let mut reports = Vec::new();
+        for listed in self.0.values().filter_map(Weak::upgrade).map(ListedChannel) {
+            let report = listed.report();
+            let wanted = report.consumers.iter().filter(|(_, one)| queue.is_none_or(|queue| one.queue == queue));
+            let consumers: BTreeMap<_, _> = wanted.map(|(tag, one)| (tag.clone(), *one)).collect();
+            if queue.is_none() || !consumers.is_empty() {
+                reports.push(ChannelReport { consumers, ..*report });
+            }
+        }
+        reports
+    }
+}

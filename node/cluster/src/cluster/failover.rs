@@ -1,0 +1,171 @@
+//! Fast failover and graceful shutdown for all Raft groups of the node. Never decides an election.
+//! When a node's heartbeats stop, one live voter per group, chosen alike on all nodes, campaigns before Raft's timeout.
+//! If the node's process has ended, its leases are not awaited (docs/adr/015).
+//! A node that stops transfers its leaderships first.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::planted::{self, Bug};
+use model::{GroupId, NodeId, ReplicaId};
+use node_base::peer::Peers;
+use node_base::router::{Liveness, PlannedTransfer, Router};
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often groups are checked for dead leaders.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The least time between two campaigns of one group. Voters refuse until the dead leader's lease expires.
+const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the lease of a silent leader may outlast the moment at which its node counts as dead. No candidate gets
+/// votes during that time.
+const LEASE_LEFT: Duration = Duration::from_millis(500);
+/// How long each live voter is the candidate. Voters take turns, since one with a shorter log cannot win.
+const TURN: Duration = Duration::from_millis(250);
+/// Limits the campaigns per check, so that the death of a node with thousands of leaders does not stall this one.
+const CAMPAIGNS_PER_CHECK: usize = 128;
+/// The time limit for transferring all leaderships. Waking a group, inviting the successor, electing it and hearing of
+/// the result take three to four round trips of up to 250 ms, and several fsyncs.
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Campaigns in groups whose leader is dead. Never returns.
+pub async fn run(router: Arc<Router>, peers: Arc<Peers>) {
+    let mut orphans: BTreeMap<GroupId, Orphan> = BTreeMap::new();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        peers.refusals().into_iter().for_each(|(node, at)| router.refused(node, at));
+        if !router.has_dead() {
+            orphans.clear();
+            continue;
+        }
+        let mut left = CAMPAIGNS_PER_CHECK;
+        for raft in rafts(&router) {
+            let status = raft.status_now();
+            let noticed = !(planted::is(Bug::DeathUnnoticed) && raft.is_asleep());
+            let Some(dead) = status.leader.filter(|leader| noticed && !router.is_alive(*leader)) else {
+                orphans.remove(&raft.id());
+                continue;
+            };
+            let now = Instant::now();
+            let ended = router.liveness(dead) == Liveness::Ended;
+            let orphan = orphans.entry(raft.id()).or_insert(Orphan { votes_from: now + LEASE_LEFT, campaigned: None });
+            if ended {
+                orphan.votes_from = orphan.votes_from.min(now);
+            }
+            if left > 0
+                && candidate(&router, raft.id(), &status, orphan.turn()) == Some(router.node())
+                && orphan.campaigned.is_none_or(|at| at.elapsed() >= CAMPAIGN_INTERVAL)
+            {
+                left -= 1;
+                orphan.campaigned = Some(Instant::now());
+                let campaign = if ended { raft.succeed(dead).await } else { raft.elect().await };
+                if let Err(error) = campaign {
+                    tracing::debug!(group = raft.id().0, %error, "cannot start a leader election");
+                }
+            }
+        }
+    }
+}
+
+/// A Raft group whose leader's node is dead.
+struct Orphan {
+    /// When the dead leader's lease expires.
+    votes_from: Instant,
+    campaigned: Option<Instant>,
+}
+
+impl Orphan {
+    fn turn(&self) -> usize {
+        (self.votes_from.elapsed().as_millis() / TURN.as_millis()) as usize
+    }
+}
+
+/// Hands every leadership of this node to a living voter, as far as that succeeds in time.
+pub async fn leave(router: &Router) {
+    // A leader without a successor prepares too, because the next leader may be this node after its restart.
+    let mut led = router.locals();
+    led.retain(|local| local.role().leads);
+    join_all(led.iter().map(|local| local.transfers().plan())).await.into_iter().for_each(PlannedTransfer::keep);
+
+    let handing = rafts(router).into_iter().filter_map(|raft| {
+        let status = raft.status_now();
+        if !status.is_leader {
+            return None;
+        }
+        let to = successor(router, raft.id(), &status, |voter| raft.is_caught_up(voter) == Ok(false))?;
+        Some(async move {
+            if let Err(error) = raft.transfer_leader(to).await {
+                tracing::debug!(group = raft.id().0, %error, "leadership transfer failed");
+            }
+        })
+    });
+    let _in_time_or_not = timeout(LEAVE_TIMEOUT, join_all(handing)).await;
+}
+
+fn rafts(router: &Router) -> Vec<raft::Group> {
+    let partitions = router.locals().into_iter().map(|local| local.raft().clone());
+    router.controller().into_iter().chain(partitions).collect()
+}
+
+/// The best follower to take over from this node. A backlog counts more than a slow node or a cut link, because the
+/// group accepts no writes until the successor has the whole log.
+fn successor(
+    router: &Router,
+    group: GroupId,
+    status: &raft::Status,
+    has_backlog: impl Fn(ReplicaId) -> bool,
+) -> Option<NodeId> {
+    let behind = router.behind(group);
+    let rank = |voter: &ReplicaId| {
+        let node = voter.node();
+        let has_fault = router.verdicts().of(node).fault.is_some() || !router.cut_from(node).is_empty();
+        (has_backlog(*voter), behind.contains(&node), has_fault)
+    };
+    eligible_followers(router, group, status).into_iter().min_by_key(rank).map(ReplicaId::node)
+}
+
+/// The follower that campaigns in this turn.
+fn candidate(router: &Router, group: GroupId, status: &raft::Status, turn: usize) -> Option<NodeId> {
+    let followers = eligible_followers(router, group, status);
+    followers.get(turn % followers.len().max(1)).map(|voter| voter.node())
+}
+
+/// The followers that can take a leadership. Their order depends on the group id, which spreads the leaderships of one
+/// node over the others.
+fn eligible_followers(router: &Router, group: GroupId, status: &raft::Status) -> Vec<ReplicaId> {
+    let is_eligible = |node: NodeId| Some(node) != status.leader && router.takes_leaderships(node);
+    let mut followers: Vec<ReplicaId> =
+        status.voters.iter().copied().filter(|voter| is_eligible(voter.node())).collect();
+    let first = group.0 as usize % followers.len().max(1);
+    followers.rotate_left(first);
+    followers
+}
+
+#[cfg(test)]
+mod tests {
+    use node_base::router::{NodeFault, PeerState, ProgressReport, Verdict};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopping_leader_prefers_a_successor_without_a_backlog_or_a_fault() {
+        let router = Router::new(NodeId(1), Duration::from_millis(500));
+        for node in [2, 3] {
+            router.heard(NodeId(node), PeerState::default(), None);
+        }
+        let voters = (1..=3).map(|node| ReplicaId::new(NodeId(node), 1)).collect();
+        let status = raft::Status { leader: Some(NodeId(1)), voters, ..raft::Status::default() };
+        let successors = |with_backlog: &[u32]| {
+            let has_backlog = |voter: ReplicaId| with_backlog.contains(&voter.node().0);
+            [10, 11].map(|group| successor(&router, GroupId(group), &status, has_backlog).unwrap().0)
+        };
+        assert_eq!(successors(&[]), [2, 3]);
+        assert_eq!(successors(&[2]), [3, 3]);
+        assert_eq!(successors(&[2, 3]), [2, 3]);
+
+        let verdict = Verdict { fault: Some(NodeFault::Starved), ..Verdict::default() };
+        router.verdicts().record(NodeId(3), ProgressReport { verdict, ..ProgressReport::default() });
+        assert_eq!(successors(&[]), [2, 2]);
+        assert_eq!(successors(&[2]), [3, 3]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Tests the link to every other node with a request that is larger than any packet.
+//! The response carries that node's report, which is the only news that a node with a blocked peer port gets.
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use model::NodeId;
+use model::planted::{self, Bug};
+use node_base::peer::Peers;
+use node_base::peer::link::Failure;
+use node_base::router::{ProgressReport, Router};
+
+/// The rounds from a response to the next probe.
+const PAUSE_ROUNDS: u32 = 3;
+/// A node is unreachable after this many rounds without a response.
+const UNREACHABLE_ROUNDS: u32 = 10;
+
+#[derive(Default)]
+pub(super) struct Probes(BTreeMap<NodeId, Probe>);
+
+#[derive(Default)]
+struct Probe {
+    /// Needs no timeout, because the link fails the request when its connection stays silent.
+    in_flight: Option<BoxFuture<'static, Result<Bytes, Failure>>>,
+    silent_rounds: u32,
+}
+
+impl Probes {
+    /// Collects responses, sends the probes that are due, and returns the unreachable nodes. Call it once per round.
+    pub(super) fn advance(&mut self, peers: &Peers, router: &Router) -> BTreeSet<NodeId> {
+        let members: BTreeSet<NodeId> = peers.directory().members().iter().map(|member| member.node).collect();
+        self.0.retain(|node, _| members.contains(node));
+        for node in members.into_iter().filter(|node| *node != router.node()) {
+            self.0.entry(node).or_default().advance(node, peers, router);
+        }
+        self.0.iter().filter(|(_, probe)| probe.silent_rounds >= UNREACHABLE_ROUNDS).map(|(node, _)| *node).collect()
+    }
+}
+
+impl Probe {
+    fn advance(&mut self, node: NodeId, peers: &Peers, router: &Router) {
+        self.silent_rounds = self.silent_rounds.saturating_add(1);
+        if let Some(report) = self.take_response() {
+            self.silent_rounds = 0;
+            // The report in a heartbeat is more recent.
+            if !router.is_alive(node) {
+                router.verdicts().record(node, report);
+            }
+        }
+        if (planted::is(Bug::LargePacketLossIgnored) && router.reaches(node))
+            || (planted::is(Bug::BlockedPortIgnored) && router.is_alive(node))
+        {
+            self.silent_rounds = 0;
+        }
+
+        let is_connected = peers.format(node).is_some();
+        if is_connected && self.in_flight.is_none() && self.silent_rounds >= PAUSE_ROUNDS {
+            self.in_flight = Some(peers.probe(node));
+        }
+    }
+
+    fn take_response(&mut self) -> Option<ProgressReport> {
+        let result = self.in_flight.as_mut()?.now_or_never()?;
+        self.in_flight = None;
+        ProgressReport::decode(&result.ok()?).ok()
+    }
+}

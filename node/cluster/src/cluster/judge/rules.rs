@@ -1,0 +1,124 @@
+//! Decides this node's verdict from the measurements of each round. Pure.
+//! A verdict changes only after several rounds in a row have contradicted it.
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::NodeId;
+use model::planted::{self, Bug};
+use node_base::router::{NodeFault, Verdict};
+
+use super::survey::Survey;
+
+/// The other nodes need a few seconds to reconnect to a node that has restarted, which is no fault.
+const NETWORK: Hysteresis = Hysteresis { begin_rounds: 8, end_rounds: 2 };
+const HUNG_DISK: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 4 };
+/// A slow node looks better as soon as it has no leaderships, so it has to stay fast for a long time.
+const SLOWNESS: Hysteresis = Hysteresis { begin_rounds: 4, end_rounds: 40 };
+const OUTAGE: Hysteresis = Hysteresis { begin_rounds: 3, end_rounds: 2 };
+/// When shared storage stalls, the nodes notice at different times. The first one waits for the verdicts of the others.
+const OUTAGE_AMONG_SLOW_NODES: Hysteresis = Hysteresis { begin_rounds: 15, ..OUTAGE };
+/// How long a node without a majority keeps its clients, although it cannot know whether a better node exists.
+const ISOLATION_ROUNDS: u32 = 20;
+
+/// What this node knows in one round, apart from the reports.
+#[derive(Clone, Copy)]
+pub(super) struct Observation {
+    pub is_disk_hung: bool,
+    pub heartbeats_reach_majority: bool,
+    /// Whether the network lets this node's clients use any replicated log.
+    pub logs_work: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Rules {
+    network: ConfirmedFault,
+    hung_disk: ConfirmedFault,
+    slowness: ConfirmedFault,
+    outage: ConfirmedFault,
+    rounds_without_majority: u32,
+    /// For how many rounds the probes between two running nodes have failed.
+    unlinked_rounds: BTreeMap<[NodeId; 2], u32>,
+}
+
+impl Rules {
+    pub(super) fn decide(&mut self, survey: &Survey, observation: Observation) -> Verdict {
+        let one_more = |pair| (pair, self.unlinked_rounds.get(&pair).map_or(1, |rounds| rounds.saturating_add(1)));
+        self.unlinked_rounds = survey.unlinked_pairs().into_iter().map(one_more).collect();
+        self.rounds_without_majority =
+            if observation.heartbeats_reach_majority { 0 } else { self.rounds_without_majority.saturating_add(1) };
+
+        let network = self.network.update(network_fault(survey, observation), NETWORK);
+        let hung_disk = self.hung_disk.update(observation.is_disk_hung.then_some(NodeFault::DiskHung), HUNG_DISK);
+        let slowness = self.slowness.update(slowness(survey), SLOWNESS);
+        let failure = hung_disk.or(network);
+
+        // After an isolation, heartbeats resume before the probes do. An outage must not begin in between.
+        let is_reconnecting =
+            network == Some(NodeFault::Isolated) && observation.heartbeats_reach_majority && !self.outage.is_active();
+        // The verdict on the disk outlasts the hung write. That delay may prolong an outage, but must not begin one.
+        let is_disk_unusable = hung_disk.is_some() && (observation.is_disk_hung || self.outage.is_active());
+        let serves_nothing = is_disk_unusable || !(observation.logs_work || is_reconnecting);
+        let is_isolated = self.rounds_without_majority >= ISOLATION_ROUNDS && !planted::is(Bug::IsolationIgnored);
+        let outage = failure.filter(|_| serves_nothing && (is_isolated || survey.has_healthy_majority()));
+        let may_be_shared = is_disk_unusable && !is_isolated && !has_faster_majority(survey, NodeFault::DiskSlow);
+        let outage = self.outage.update(outage, if may_be_shared { OUTAGE_AMONG_SLOW_NODES } else { OUTAGE });
+        Verdict { fault: outage.or(failure).or(slowness), is_out_of_service: outage.is_some(), ..Verdict::default() }
+    }
+
+    /// The pairs of running nodes whose probes keep failing.
+    pub(super) fn failing_links(&self) -> BTreeSet<[NodeId; 2]> {
+        let confirmed = self.unlinked_rounds.iter().filter(|(_, rounds)| **rounds >= NETWORK.begin_rounds);
+        confirmed.map(|(pair, _)| *pair).collect()
+    }
+}
+
+fn network_fault(survey: &Survey, observation: Observation) -> Option<NodeFault> {
+    if survey.is_linked_to_majority() {
+        None
+    } else if observation.heartbeats_reach_majority {
+        Some(NodeFault::LargePacketsDropped)
+    } else if survey.has_majority(|node| survey.can_send(survey.me, node)) {
+        Some(NodeFault::PeerPortBlocked)
+    } else if observation.logs_work {
+        None
+    } else {
+        Some(NodeFault::Isolated)
+    }
+}
+
+/// A node is slow only in comparison with a majority that is fast, so general overload is not a fault of any node.
+fn slowness(survey: &Survey) -> Option<NodeFault> {
+    let fault = survey.reports.get(&survey.me)?.slowness()?;
+    has_faster_majority(survey, fault).then_some(fault)
+}
+
+fn has_faster_majority(survey: &Survey, fault: NodeFault) -> bool {
+    survey.has_majority(|node| survey.reports.get(&node).is_some_and(|report| report.outperforms(fault)))
+}
+
+/// How many rounds in a row it takes to confirm that a fault has begun or ended.
+#[derive(Clone, Copy)]
+struct Hysteresis {
+    begin_rounds: u32,
+    end_rounds: u32,
+}
+
+#[derive(Default)]
+struct ConfirmedFault {
+    fault: Option<NodeFault>,
+    contradictions: u32,
+}
+
+impl ConfirmedFault {
+    fn is_active(&self) -> bool {
+        self.fault.is_some()
+    }
+
+    fn update(&mut self, observed: Option<NodeFault>, hysteresis: Hysteresis) -> Option<NodeFault> {
+        self.contradictions = if observed == self.fault { 0 } else { self.contradictions + 1 };
+        let needed = if observed.is_some() { hysteresis.begin_rounds } else { hysteresis.end_rounds };
+        if self.contradictions >= needed {
+            *self = Self { fault: observed, contradictions: 0 };
+        }
+        self.fault
+    }
+}

@@ -1,0 +1,73 @@
+//! What the reports of all nodes say together: which links work, and which node could lead. Pure.
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{GroupId, NodeId};
+use node_base::router::{NodeFault, ProgressReport};
+
+pub(super) struct Survey {
+    pub me: NodeId,
+    /// The nodes that count toward a majority of the cluster.
+    pub nodes: BTreeSet<NodeId>,
+    /// The valid reports, including this node's. A node that is down has none.
+    pub reports: BTreeMap<NodeId, ProgressReport>,
+}
+
+impl Survey {
+    pub(super) fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        self.nodes.iter().filter(|node| counts(**node)).count() > self.nodes.len() / 2
+    }
+
+    /// Whether the probes that `from` sends to `to` succeed, as far as is known.
+    pub(super) fn can_send(&self, from: NodeId, to: NodeId) -> bool {
+        self.reports.get(&from).is_none_or(|report| !report.unreachable.contains(&to))
+    }
+
+    pub(super) fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
+        self.can_send(one, other) && self.can_send(other, one)
+    }
+
+    pub(super) fn is_linked_to_majority(&self) -> bool {
+        self.has_majority(|node| self.are_linked(self.me, node))
+    }
+
+    /// The pairs of running nodes whose probes fail in either direction, each with the lower id first.
+    pub(super) fn unlinked_pairs(&self) -> BTreeSet<[NodeId; 2]> {
+        let mut pairs = BTreeSet::new();
+        for (node, report) in &self.reports {
+            for other in report.unreachable.iter().filter(|other| self.reports.contains_key(other)) {
+                pairs.insert([*node.min(other), *node.max(other)]);
+            }
+        }
+        pairs
+    }
+
+    /// Whether `leader` can get an entry onto the disks of a majority of `voters`.
+    pub(super) fn can_commit(&self, leader: NodeId, voters: &[NodeId]) -> bool {
+        let stores = |voter: NodeId| self.can_send(leader, voter) && self.fault(voter) != Some(NodeFault::DiskHung);
+        voters.iter().filter(|voter| stores(**voter)).count() > voters.len() / 2
+    }
+
+    /// Whether a majority of the cluster works and communicates without this node.
+    pub(super) fn has_healthy_majority(&self) -> bool {
+        let mut healthy = self.nodes.iter().filter(|node| self.is_healthy_peer(**node));
+        healthy.any(|one| self.has_majority(|other| self.is_healthy_peer(other) && self.are_linked(*one, other)))
+    }
+
+    /// The voter that should lead `group` in place of this node, if any could commit. The group id spreads the groups
+    /// over equally good voters.
+    pub(super) fn successor(&self, group: GroupId, voters: &[NodeId], behind: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let mut able = voters.to_vec();
+        able.retain(|voter| self.is_healthy_peer(*voter) && self.can_commit(*voter, voters));
+        let first = (group.0 as usize).checked_rem(able.len())?;
+        able.rotate_left(first);
+        able.into_iter().min_by_key(|voter| (behind.contains(voter), self.fault(*voter).is_some()))
+    }
+
+    fn is_healthy_peer(&self, node: NodeId) -> bool {
+        node != self.me && self.reports.get(&node).is_some_and(|report| !report.verdict.has_failed())
+    }
+
+    fn fault(&self, node: NodeId) -> Option<NodeFault> {
+        self.reports.get(&node)?.verdict.fault
+    }
+}

@@ -1,0 +1,37 @@
+//! Takes the results out of the controller's [`Outcome`], with one function for each variant that callers read.
+//! An outcome of another kind than the command's is an error, never a panic: it may come from another node.
+use std::fmt::Debug;
+
+use model::controller::{self, CreatedTopic, DeletedTopic, Outcome, ProducerIdBlock, TopologyError};
+use node_base::Error;
+
+macro_rules! outcomes {
+    ($($name:ident: $variant:ident($results:ty),)*) => {$(
+        pub fn $name(outcome: Outcome) -> Result<$results, Error> {
+            match outcome {
+                Outcome::$variant(results) => Ok(results),
+                other => Err(unexpected(&other)),
+            }
+        }
+    )*};
+}
+
+outcomes! {
+    node: Node(Result<u64, controller::Error>),
+    created: Created(Vec<Result<CreatedTopic, controller::Error>>),
+    deleted: Deleted(Vec<Result<DeletedTopic, controller::Error>>),
+    each: Each(Vec<Result<(), controller::Error>>),
+    producer_ids: ProducerIds(Result<ProducerIdBlock, controller::Error>),
+    operation: Operation(Result<u64, controller::Error>),
+    topology: Topology(Result<(), TopologyError>),
+}
+
+/// The result of a command with one item.
+pub fn only<T: Debug>(results: Vec<T>) -> Result<T, Error> {
+    let [result] = results.try_into().map_err(|results: Vec<T>| unexpected(&results))?;
+    Ok(result)
+}
+
+fn unexpected(outcome: &impl Debug) -> Error {
+    Error::Unavailable(format!("the controller returned an unexpected result: {outcome:?}"))
+}

@@ -1,0 +1,167 @@
+//! Compaction of the logs led here. In compacted topics it drops superseded records; in other topics it drops the
+//! expired or trimmed records around those that a cursor still needs, or a stream's removed records; in all, aborted
+//! records and markers. One pass at a time, dirtiest log first, at a bounded rate. A pass may stop anywhere. It moves
+//! more bytes than it frees only if the configs demand it, or the new keys or aborted transactions are too many, or a
+//! disk quota is nearly reached (`relief`).
+mod keys;
+mod pass;
+mod pressure;
+mod relief;
+mod selection;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::GroupId;
+use model::compaction::{self, Rules, Work};
+use model::controller::{Image, Topic};
+use node_base::router::LocalPartition;
+use tokio::time::sleep;
+
+use self::pass::{Outcome, Pass};
+use self::pressure::Pressure;
+use self::relief::Relief;
+use self::selection::Task;
+use super::Log;
+use super::append::ABORTED_MAX;
+use super::share_pins::{self, SharePins};
+
+/// A log that was not worth a pass is tried again after growing by this fraction of the bytes that a pass must free.
+const GROWTH_PART: f64 = 0.25;
+/// How often logs are looked at, unless `storage.retention_check` is shorter: Kafka's `log.cleaner.backoff.ms`.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A candidate for a pass.
+struct Job {
+    local: Arc<LocalPartition>,
+    task: Task,
+    work: Work,
+    /// Total bytes ever appended.
+    log_bytes: u64,
+}
+
+/// Whether this node may compact a partition. A pass would take the records that a restore has yet to bring for dropped
+/// ones.
+fn may_compact(local: &LocalPartition) -> bool {
+    let raft = local.raft();
+    raft.knows_end() && local.role().leads && raft.partition(|machine| machine.stream().is_loading()) == Some(false)
+}
+
+/// Asks the coordinators only if one of the jobs could delete records that a share group pins.
+async fn share_pins_for(log: &Log, jobs: &[Job]) -> SharePins {
+    let image = log.image();
+    if jobs.iter().any(|job| matches!(job.task, Task::Needed) && share_pins::needs_coordinators(&image, &job.local)) {
+        return Box::pin(SharePins::ask(&log.router, &log.peers, &image)).await;
+    }
+    SharePins::default()
+}
+
+impl Log {
+    /// Runs the passes that are due. Never returns.
+    pub async fn compact(self) {
+        // Logs that were not worth a pass, with the `log_bytes` at which to try again.
+        let mut later: BTreeMap<GroupId, u64> = BTreeMap::new();
+        let mut relief = Relief::default();
+        loop {
+            sleep(self.config.storage.retention_check.min(CHECK_INTERVAL)).await;
+            let trims = std::mem::take(&mut *self.0.unfinished_trims.lock());
+            Box::pin(relief.run(&self, &trims)).await;
+
+            later.retain(|group, _| !trims.contains_key(group));
+            let locals = self.router.locals().into_iter();
+            let mut jobs: Vec<Job> = locals.filter_map(|local| self.job(local, &trims)).collect();
+            let metrics = &self.metrics.compaction;
+            let compacted = jobs.iter().filter(|job| matches!(job.task, Task::Newest(_)));
+            metrics.show(compacted.map(|job| (job.work.dirty_bytes, job.work.dirty_ratio())));
+            later.retain(|group, _| jobs.iter().any(|job| job.local.group() == *group));
+            jobs.retain(|job| {
+                let worth = later.get(&job.local.group()).is_none_or(|bytes| job.log_bytes >= *bytes);
+                job.task.is_due(&job.work) && (worth || job.work.overdue)
+            });
+            jobs.sort_by(|a, b| b.work.dirty_ratio().total_cmp(&a.work.dirty_ratio()));
+            let pins = share_pins_for(&self, &jobs).await;
+            for job in jobs {
+                if matches!(job.task, Task::Needed) && !pins.are_in_place(&self.image(), &job.local) {
+                    continue;
+                }
+                let growth = job.work.bytes() as f64 * job.task.freed_share_min() * GROWTH_PART;
+                let (group, next) = (job.local.group(), job.log_bytes + growth as u64);
+                match self.pass(job, None).await {
+                    Outcome::NotWorth => drop(later.insert(group, next)),
+                    _ => {
+                        later.remove(&group);
+                        relief.forget(group);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The job for a partition led here, if its topic is compacted, it has too many aborted transactions, a cursor
+    /// holds back its retention or a trim, or it is a stream with much to free.
+    fn job(&self, local: Arc<LocalPartition>, trims: &BTreeMap<GroupId, i64>) -> Option<Job> {
+        let (raft, now_ms) = (local.raft(), self.clock.wall_ms());
+        if !may_compact(&local) {
+            return None;
+        }
+        let crowded = raft.partition(|machine| compaction::crowded(ABORTED_MAX / 2, machine))?;
+        let (task, work) = match (self.compaction_of(&local), crowded) {
+            (Some(rules), Some(crowded)) if rules.lag_ms_min == 0 => (Task::Newest(rules), crowded),
+            (Some(rules), crowded) => match raft.compactable(&rules, now_ms) {
+                Some(work) => (Task::Newest(rules), Work { overdue: work.overdue || crowded.is_some(), ..work }),
+                // `min.compaction.lag.ms` protects only committed records.
+                None => (Task::Present, crowded?),
+            },
+            (None, Some(crowded)) => (Task::Present, crowded),
+            (None, None) => {
+                let node = Some(self.node_id());
+                let rules = self.of_topic(&local, |image, topic| self.policies.retention(image, topic, node))?;
+                match raft.held_back(&rules, now_ms, trims.get(&local.group()).copied()) {
+                    Some(work) => (Task::Needed, work),
+                    None => (Task::Present, raft.wasteful()?),
+                }
+            }
+        };
+        let log_bytes = raft.partition(|machine| machine.state().log_bytes)?;
+        Some(Job { local, task, work, log_bytes })
+    }
+
+    /// The compaction rules of a partition's topic. A queue is never compacted by key, whatever its configs say: every
+    /// message must be delivered. Nor is a stream, whose writers may give no keys.
+    fn compaction_of(&self, local: &LocalPartition) -> Option<Rules> {
+        let rules = |image: &Image, topic: &Topic| {
+            let is_queue = image.queue_of_topic(topic.id).is_some();
+            image.compaction(topic, Some(self.node_id())).filter(|_| !is_queue)
+        };
+        self.of_topic(local, rules).flatten()
+    }
+
+    fn of_topic<R>(&self, local: &LocalPartition, read: impl FnOnce(&Image, &Topic) -> R) -> Option<R> {
+        let (image, placement) = (self.image(), local.placement());
+        let topic = image.topic_by_id(placement.id)?;
+        Some(read(&image, topic))
+    }
+
+    async fn pass(&self, job: Job, pressure: Option<Pressure>) -> Outcome {
+        let Job { local, task, work, .. } = job;
+        let (group, metrics) = (local.group(), &self.metrics.compaction);
+        tracing::debug!(group = group.0, end = work.end, dirty = work.dirty_bytes, "starting a compaction");
+        let outcome = Pass::new(self, &local, task, work, pressure).run().await;
+        match &outcome {
+            Outcome::Finished { moved, read } => {
+                metrics.finished(*moved, read.saturating_sub(*moved), self.clock.wall_ms());
+                tracing::info!(group = group.0, partition = local.name(), end = work.end, moved, read, "compacted");
+            }
+            Outcome::Abandoned(why) => {
+                metrics.abandoned.inc();
+                tracing::info!(group = group.0, partition = local.name(), %why, "a compaction was abandoned");
+            }
+            Outcome::NotWorth => {
+                metrics.not_worth.inc();
+                tracing::debug!(group = group.0, "skipped a compaction that would rewrite more bytes than it frees");
+            }
+        }
+        outcome
+    }
+}

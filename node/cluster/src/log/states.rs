@@ -1,0 +1,140 @@
+//! The bounds, sizes and Raft states of logs from their leaders, and the offset of a position in each.
+//! Works from any node, and never wakes a sleeping partition.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use model::{GroupId, NodeId, ReplicaId};
+use node_base::config::units::{SeekTo, Whence};
+use node_base::peer::refusal::RemoteError;
+use node_base::router::LocalPartition;
+use node_base::rpc::requests::Logs;
+use node_base::rpc::tools::{LogState, ReplicaState};
+use node_base::{AskError, Error};
+
+use super::read::bounds;
+use super::{Isolation, Log};
+
+/// Logs in one request, far below what a question may hold.
+const LOGS_MAX: usize = 2_000;
+
+impl Log {
+    /// The state of one log, with the offset of `position`.
+    pub async fn state(&self, log: GroupId, position: Whence) -> Result<LogState, AskError> {
+        let leader = self.leader(log).node.ok_or(AskError::NoLeader)?;
+        let mut states = self.states_from(leader, vec![log], position).await?;
+        Ok(states.pop().ok_or(RemoteError::NotLeader)?)
+    }
+
+    /// Like [`Self::state`], for those of `logs` whose leader answers.
+    pub async fn states(&self, logs: Vec<GroupId>, position: Whence) -> BTreeMap<GroupId, LogState> {
+        let mut by_leader = BTreeMap::<NodeId, Vec<GroupId>>::new();
+        for log in logs {
+            if let Some(leader) = self.leader(log).node {
+                by_leader.entry(leader).or_default().push(log);
+            }
+        }
+
+        let mut requests = Vec::new();
+        for (leader, logs) in by_leader {
+            for some in logs.chunks(LOGS_MAX) {
+                requests.push(self.states_from(leader, some.to_vec(), position));
+            }
+        }
+
+        let states = join_all(requests).await.into_iter().flatten().flatten();
+        states.map(|state| (state.log, state)).collect()
+    }
+
+    async fn states_from(
+        &self,
+        leader: NodeId,
+        logs: Vec<GroupId>,
+        position: Whence,
+    ) -> Result<Vec<LogState>, AskError> {
+        match position {
+            Whence::At(position) => self.ask(leader, Logs { logs, position }).await,
+            Whence::Last(count) => {
+                let mut states = self.ask(leader, Logs { logs, position: SeekTo::End }).await?;
+                for state in &mut states {
+                    state.offset = (state.offset - i64::from(count)).max(state.start);
+                }
+                Ok(states)
+            }
+        }
+    }
+
+    /// The states of those of `logs` that this node leads.
+    #[doc(hidden)]
+    pub async fn states_here(&self, logs: Vec<GroupId>, position: SeekTo) -> Vec<LogState> {
+        let mut states = Vec::new();
+        for log in logs {
+            states.extend(self.state_here(log, position).await);
+        }
+        states
+    }
+
+    async fn state_here(&self, log: GroupId, position: SeekTo) -> Option<LogState> {
+        if log == GroupId::CONTROLLER {
+            return self.router.controller().map(|raft| self.raft_state(&raft));
+        }
+
+        let local = self.current_leader(log).ok()?;
+        let offset = self.offset_of(&local, position).await.ok()?;
+        let bounds = bounds(&local).ok()?;
+        Some(LogState { start: bounds.log_start, end: bounds.high_watermark, offset, ..self.raft_state(local.raft()) })
+    }
+
+    /// The local replica, if it leads and has applied all committed entries.
+    pub fn current_leader(&self, log: GroupId) -> Result<Arc<LocalPartition>, RemoteError> {
+        self.router.local(log).filter(|local| local.raft().knows_end()).ok_or(RemoteError::NotLeader)
+    }
+
+    /// The offset of a position in a local log. The end and a time stop at the last stable offset, so that a seek or a
+    /// reset skips no part of a transaction that commits later.
+    #[doc(hidden)]
+    pub async fn offset_of(&self, local: &LocalPartition, position: SeekTo) -> Result<i64, Error> {
+        self.offset_for(local, position, Isolation::Committed).await
+    }
+
+    pub(super) async fn offset_for(
+        &self,
+        local: &LocalPartition,
+        position: SeekTo,
+        isolation: Isolation,
+    ) -> Result<i64, Error> {
+        let bounds = bounds(local)?;
+        let end = bounds.end(isolation);
+        Ok(match position {
+            SeekTo::Start => bounds.log_start,
+            SeekTo::End => end,
+            SeekTo::Offset(offset) => offset.clamp(bounds.log_start, bounds.high_watermark),
+            SeekTo::TimeMs(time) => match self.first_from(local, time).await?.offset {
+                ..0 => end,
+                offset => offset.min(end),
+            },
+        })
+    }
+
+    fn raft_state(&self, raft: &raft::Group) -> LogState {
+        let metrics = raft.metrics();
+        let status = &metrics.status;
+        let replica = |id: &ReplicaId| {
+            let matched = if *id == raft.replica() { metrics.last } else { metrics.matched.get(id).copied().flatten() };
+            let lag = matched.map(|matched| metrics.last.unwrap_or(0).saturating_sub(matched));
+            ReplicaState { node: id.node(), votes: status.voters.contains(id), lag }
+        };
+        LogState {
+            log: raft.id(),
+            start: 0,
+            end: 0,
+            offset: 0,
+            bytes: self.reader.group_bytes(raft.id()),
+            term: status.term,
+            committed: metrics.committed.unwrap_or(0),
+            asleep: raft.is_asleep(),
+            replicas: status.voters.iter().chain(&status.learners).map(replica).collect(),
+        }
+    }
+}

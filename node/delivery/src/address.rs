@@ -1,0 +1,93 @@
+//! The handles by which callers address a log and its named cursors, and the rights needed to use them.
+//!
+//! The rights are Kafka's: a log is authorized as a topic, and a cursor also as a consumer group of the same name.
+use std::sync::Arc;
+
+use model::controller::security::{Operation, Resource, Right};
+use model::controller::topology::Queue;
+use model::controller::{Image, Topic};
+use model::{GroupId, PartitionIndex};
+use node_base::rpc::streams::{Call, CursorCall};
+use node_cluster::access::{Guarded, Permit, on_log, on_stream};
+use sha2::{Digest, Sha256};
+
+/// Identifies a log for reads and named cursors. The log may be a stream, a queue or any other topic partition.
+#[derive(Clone, Debug)]
+pub struct StreamHandle(pub(crate) Arc<Queue>);
+
+/// Identifies a named cursor, such as a Redis consumer group or a JetStream consumer. The cursor need not exist.
+#[derive(Clone, Debug)]
+pub struct NamedCursor {
+    pub stream: StreamHandle,
+    pub name: String,
+}
+
+impl StreamHandle {
+    /// Returns the handle of a topic partition, or `None` if the partition does not exist or the topic is of a kind
+    /// that stores no records.
+    pub fn of_partition(image: &Image, topic: &Topic, index: PartitionIndex) -> Option<Self> {
+        let plain = Queue::of_partition(topic, index)?;
+        Some(Self(image.queue_of_topic(topic.id).cloned().unwrap_or_else(|| Arc::new(plain))))
+    }
+
+    pub fn from_queue(queue: Arc<Queue>) -> Self {
+        Self(queue)
+    }
+
+    /// Converts a permit for a queue into a permit for the same action on the queue's log, without another check.
+    pub fn permit_of<A>(queue: Permit<A, Arc<Queue>>) -> Permit<A, Self> {
+        Permit::node(Self(queue.into_inner()))
+    }
+
+    /// The name of the stream, queue or topic.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// Returns the metadata of the log's queue or stream. For a plain topic partition, the `Queue` is a placeholder.
+    pub fn queue(&self) -> &Arc<Queue> {
+        &self.0
+    }
+
+    pub fn group(&self) -> GroupId {
+        self.0.partition_group
+    }
+
+    pub fn cursor(&self, name: &str) -> NamedCursor {
+        NamedCursor { stream: self.clone(), name: name.to_owned() }
+    }
+}
+
+impl NamedCursor {
+    pub(crate) fn call(&self, call: CursorCall) -> Call {
+        Call::Cursor(self.name.clone(), call)
+    }
+}
+
+impl Guarded for StreamHandle {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        on_log(&self.0, operation, image)
+    }
+}
+
+/// Besides the right on the group, describing a cursor needs `Describe` on its log, and any other use needs `Read`.
+impl Guarded for NamedCursor {
+    fn rights<'a>(&'a self, operation: Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let reading = if operation == Operation::Describe { operation } else { Operation::Read };
+        let mut rights = self.stream.rights(reading, image);
+        rights.push(operation.on(on_stream(Resource::group(&self.name), self.stream.queue())));
+        rights
+    }
+}
+
+/// Returns the first 128 bits of a SHA-256 over `words`. Each word is prefixed with its length, so that different lists
+/// never produce the same hash input.
+pub fn digest(words: &[&[u8]]) -> u128 {
+    let mut hash = Sha256::new();
+    for word in words {
+        hash.update((word.len() as u64).to_be_bytes());
+        hash.update(word);
+    }
+    let whole: [u8; 32] = hash.finalize().into();
+    whole.first_chunk().map_or(0, |half| u128::from_be_bytes(*half))
+}

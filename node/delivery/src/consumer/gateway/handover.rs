@@ -1,0 +1,190 @@
+//! Tracks the takes and claims of one client request until their messages are sent to the client. Unsent messages are
+//! released, so that they can be delivered again and the attempt does not count as a delivery.
+//!
+//! Invariant: a take is recorded before it is sent to the leader, so a take whose response is lost is released too.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::level::Level;
+use model::named::Named;
+use model::stream::{Count, CursorRef, LeaseVerdict, Position, Receipt, Terms, Unsent};
+use node_base::rpc::streams::{Call, CursorCall, Outcome};
+use parking_lot::Mutex;
+
+use super::ConsumerGateway;
+use crate::page::PAGE_MAX;
+use crate::stream::gateway::StreamError;
+use crate::{ClaimRequest, ClaimTarget, NamedCursor, PullError, ServedLog};
+
+/// While this many releases run on a node, a further take that got no response is not released, and its deliveries stay
+/// counted. Such takes pile up while a log has no leader, and few of them hold messages. Takes with a response are
+/// always released, because the cursors' limits on pending messages bound their number.
+pub(super) const RELEASES_MAX: usize = 4_096;
+
+/// A guard for messages on their way to a client. Dropping the guard releases the messages not marked as sent.
+#[must_use]
+pub struct Handover {
+    gateway: ConsumerGateway,
+    /// The takes and claims that may hold unsent messages, keyed by token.
+    takes: Mutex<BTreeMap<u64, Taken>>,
+    /// The takes of share groups (ShareFetch), keyed by token. This node leads their logs, so it releases them locally.
+    acquisitions: Mutex<BTreeMap<u64, (Arc<ServedLog>, CursorRef)>>,
+    /// Messages below this offset have been sent to the client and are not released.
+    unsent_from: i64,
+    /// The client's acknowledgements, which are sent to the leader together with the pull.
+    receipts: Vec<Receipt>,
+}
+
+struct Taken {
+    cursor: NamedCursor,
+    consumer: String,
+    has_response: bool,
+    /// The messages that a JetStream pull returned, each with its delivery count. Needed only at storage level 4.
+    leased: Vec<(Position, u64)>,
+}
+
+impl Handover {
+    /// Attaches acknowledgements to a pull from the same cursor, which then succeeds only after they are committed. The
+    /// handover must be used for a single pull.
+    pub fn carry(&mut self, receipts: Vec<Receipt>) {
+        self.receipts = receipts;
+    }
+
+    /// Marks the messages up to and including `offset` as sent. Valid only if the handover tracks a single take whose
+    /// messages are sent in offset order.
+    pub fn note_sent(&mut self, offset: i64) {
+        self.unsent_from = offset + 1;
+    }
+
+    /// Marks all messages taken so far as sent, so that dropping the handover does not release them.
+    pub fn note_all_sent(&self) {
+        self.takes.lock().clear();
+        self.acquisitions.lock().clear();
+    }
+
+    /// Returns whether dropping the handover would release a take or a claim by its token, which needs storage level 5.
+    pub fn can_release(&self) -> bool {
+        !self.takes.lock().is_empty() && self.gateway.streams.context().image().require(Level::V5).is_ok()
+    }
+
+    /// Starts tracking the take of a share group. Must be called before the take is proposed.
+    pub(crate) fn note_acquisition(&self, token: u64, log: Arc<ServedLog>, which: CursorRef) {
+        self.acquisitions.lock().insert(token, (log, which));
+    }
+
+    /// Stops tracking a share group's take that has acquired no records.
+    pub(crate) fn forget_acquisition(&self, token: u64) {
+        self.acquisitions.lock().remove(&token);
+    }
+
+    /// Sends a take or a claim to the leader, and tracks it under `token` unless it is known to hold no messages.
+    pub(super) async fn call(
+        &self,
+        cursor: &NamedCursor,
+        token: u64,
+        call: CursorCall,
+    ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
+        let consumer = call.consumer().cloned().unwrap_or_default();
+        let taken = Taken { cursor: cursor.clone(), consumer, has_response: false, leased: Vec::new() };
+        let call = self.with_receipts(cursor, call).await?;
+        self.takes.lock().insert(token, taken);
+        let response = self.gateway.streams.call(&cursor.stream, call).await;
+
+        let mut takes = self.takes.lock();
+        takes.entry(token).and_modify(|taken| taken.has_response = response.is_ok());
+        match &response {
+            Ok((Outcome::Pulled(page, leased), _)) if !page.records.is_empty() => {
+                let messages = page.records.iter().zip(&leased.deliveries);
+                let messages = messages.map(|((position, _), delivery)| (*position, delivery.count)).collect();
+                takes.entry(token).and_modify(|taken| taken.leased = messages);
+            }
+            Ok((Outcome::Page(page), _)) if !page.records.is_empty() => {}
+            Ok((Outcome::Claimed(claimed, _), _)) if !claimed.messages.is_empty() => {}
+            Ok((Outcome::IdleClaimed(claimed), _)) if !claimed.messages.is_empty() => {}
+            // Keep tracking the take: an earlier attempt whose response was lost may have taken messages.
+            Err(StreamError::Unavailable(_) | StreamError::NotPulled(PullError::Reconfigured)) => {}
+            _ => drop(takes.remove(&token)),
+        }
+        response
+    }
+
+    /// Builds the request for `call` with the carried receipts attached. If the receipts exceed one page, or the leader
+    /// may not support the combined request, commits them separately first.
+    async fn with_receipts(&self, cursor: &NamedCursor, call: CursorCall) -> Result<Call, StreamError> {
+        if (1..=PAGE_MAX).contains(&self.receipts.len())
+            && self.gateway.streams.context().image().require(Level::V5).is_ok()
+        {
+            return Ok(Call::AfterReceipts { name: cursor.name.clone(), receipts: self.receipts.clone(), call });
+        }
+        for some in self.receipts.chunks(PAGE_MAX) {
+            Box::pin(self.gateway.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(some.to_vec())))).await?;
+        }
+        Ok(cursor.call(call))
+    }
+}
+
+impl Drop for Handover {
+    fn drop(&mut self) {
+        for (token, (log, which)) in std::mem::take(self.acquisitions.get_mut()) {
+            log.release_unsent(which, Unsent { token, from: self.unsent_from });
+        }
+        for (token, taken) in std::mem::take(self.takes.get_mut()) {
+            let unsent = Unsent { token, from: self.unsent_from };
+            self.gateway
+                .streams
+                .context()
+                .work("unsent deliveries", self.gateway.clone().release_unsent(taken, unsent));
+        }
+    }
+}
+
+impl ConsumerGateway {
+    pub fn handover(&self) -> Handover {
+        Handover {
+            gateway: self.clone(),
+            takes: Mutex::default(),
+            acquisitions: Mutex::default(),
+            unsent_from: 0,
+            receipts: Vec::new(),
+        }
+    }
+
+    /// Asks the leader to release the unsent messages of a take. From storage level 5 on, retries for as long as the
+    /// log is unavailable.
+    async fn release_unsent(self, taken: Taken, unsent: Unsent) {
+        let permit = self.release_permits.try_acquire();
+        if permit.is_err() && !taken.has_response {
+            return;
+        }
+        if self.streams.context().image().require(Level::V5).is_err() {
+            let _or_counted = Box::pin(self.release(taken, unsent.from)).await;
+            return;
+        }
+        let call = taken.cursor.call(CursorCall::GiveBack(Named(unsent)));
+        while let Err(StreamError::Unavailable(_)) = self.streams.call(&taken.cursor.stream, call.clone()).await {}
+    }
+
+    /// Releases the messages from offset `from` on at storage level 4, which cannot release by token. Works only for a
+    /// pull whose response arrived: a claim lowers each delivery count, and a receipt then ends the lease.
+    async fn release(&self, taken: Taken, from: i64) -> Result<(), StreamError> {
+        let Taken { cursor, consumer, mut leased, .. } = taken;
+        leased.retain(|(position, _)| position.offset >= from);
+        let mut by_count: BTreeMap<u64, Vec<Position>> = BTreeMap::new();
+        for (position, count) in leased {
+            by_count.entry(count.saturating_sub(1)).or_default().push(position);
+        }
+
+        for (deliveries, messages) in by_count {
+            let of = ClaimTarget::Ids(messages.iter().map(|message| message.id).collect());
+            let terms = Terms { count: Count::Set(deliveries), own_only: true, ..Terms::default() };
+            let claim = ClaimRequest { consumer: consumer.clone(), of, terms };
+            self.streams.call(&cursor.stream, cursor.call(CursorCall::Claim { claim, token: rand::random() })).await?;
+
+            let verdict = LeaseVerdict::Release { delay_ms: 0 };
+            let receipts = messages.iter().map(|one| Receipt { offset: one.offset, deliveries, verdict }).collect();
+            self.streams.call(&cursor.stream, cursor.call(CursorCall::Settle(receipts))).await?;
+        }
+        Ok(())
+    }
+}

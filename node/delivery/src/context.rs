@@ -1,0 +1,215 @@
+//! The services that all delivery components of a node share: access to logs and to the cluster, the supervisor's work
+//! queue, and the transport for requests between gateways and leaders.
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use model::controller::Image;
+use model::controller::topology::Queue;
+use model::cursor::ackset::AckSet;
+use model::{GroupId, NodeId};
+use node_base::Base;
+use node_base::forwarding::{LEADER_REPLACED, unless_replaced};
+use node_base::peer::link::Failure;
+use node_base::router::LocalPartition;
+use node_base::rpc::queues::{Request, Response};
+use node_cluster::Cluster;
+use node_cluster::log::Log;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::key_order::budget::KeyBudget;
+use crate::queue::now::Now;
+use crate::records::RecordFetcher;
+
+/// The number that identifies a queue's own, unnamed cursor among the cursors of its log.
+pub(crate) const CURSOR: u32 = 0;
+/// How long a request to a replaced leader stays pending. This exceeds the silence after which a connection is closed.
+const ABANDONED_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The future response to a request, with the byte buffers (usually record batches) that accompany the response.
+pub(crate) type Served = BoxFuture<'static, (Response, Vec<Bytes>)>;
+type Sent = BoxFuture<'static, Result<(Response, Vec<Bytes>), Failure>>;
+
+/// A request to the supervisor.
+pub(crate) enum Work {
+    /// Run this future as a task that the supervisor owns.
+    Run(BoxFuture<'static, ()>),
+    /// Start the delivery loops of a plain topic partition, because a request for the partition has arrived.
+    Serve(GroupId),
+}
+
+/// Serves the requests that arrive at this node, including those that the node sends to itself.
+pub(crate) trait RequestHandler: Send + Sync {
+    fn serve_request(&self, from: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Served;
+}
+
+/// The services of this node that every delivery component uses. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct DeliveryContext(Arc<Inner>);
+
+struct Inner {
+    log: Log,
+    cluster: Cluster,
+    session: u64,
+    records: RecordFetcher,
+    key_budget: KeyBudget,
+    /// The reference is weak to avoid a cycle: the handler owns components that hold this context.
+    handler: Weak<dyn RequestHandler>,
+    work: mpsc::UnboundedSender<Work>,
+}
+
+impl Deref for DeliveryContext {
+    type Target = Base;
+
+    fn deref(&self) -> &Base {
+        &self.0.log
+    }
+}
+
+impl DeliveryContext {
+    /// Returns the context, and the receiver from which the supervisor takes its work.
+    pub(crate) fn new(
+        log: Log,
+        cluster: Cluster,
+        handler: Weak<dyn RequestHandler>,
+    ) -> (Self, mpsc::UnboundedReceiver<Work>) {
+        let (work, receiver) = mpsc::unbounded_channel();
+        let session = rand::random();
+        let records = RecordFetcher::new(log.clone());
+        let inner = Inner { log, cluster, session, records, key_budget: KeyBudget::default(), handler, work };
+        (Self(Arc::new(inner)), receiver)
+    }
+
+    pub(crate) fn node_logs(&self) -> &Log {
+        &self.0.log
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.0.cluster
+    }
+
+    /// Returns the random number that distinguishes this run of the node's process from earlier runs.
+    pub(crate) fn session(&self) -> u64 {
+        self.0.session
+    }
+
+    pub(crate) fn records(&self) -> &RecordFetcher {
+        &self.0.records
+    }
+
+    pub(crate) fn key_budget(&self) -> &KeyBudget {
+        &self.0.key_budget
+    }
+
+    /// Runs `work` as a task of the supervisor, which aborts the task when the node stops.
+    ///
+    /// A panic stops the node instead of restarting the task. If a gateway's link to a queue restarted, the link would
+    /// reuse its publish sequence numbers, and the leader would mistake new messages for duplicates.
+    pub(crate) fn work(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        let _stopping = self.0.work.send(Work::Run(self.tasks.finite(name, work)));
+    }
+
+    /// Asks the supervisor to start the delivery loops of a plain topic partition. Does not wait for the loops to
+    /// start.
+    pub(crate) fn start_serving(&self, group: GroupId) {
+        let _stopping = self.0.work.send(Work::Serve(group));
+    }
+
+    /// Sends a request about the log of `group` to node `to`. A request to this node goes directly to the dispatcher.
+    /// `parts` carries bulk data, such as record batches.
+    pub(crate) fn send_request(&self, to: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Sent {
+        if to == self.node_id() {
+            let Some(handler) = self.0.handler.upgrade() else {
+                return Box::pin(ready(Ok((Response::NotHere, Vec::new()))));
+            };
+            return Box::pin(handler.serve_request(to, group, request, parts).map(Ok));
+        }
+        let sent = self.peers.queue(to, group, request.encode(), parts);
+        Box::pin(async move {
+            let (head, parts) = sent.await?;
+            let response = Response::decode(&head).map_err(|error| Failure::Broken(error.to_string()))?;
+            Ok((response, parts))
+        })
+    }
+
+    /// Like `send_request`, for a request to the leader of `group`. Fails with `Failure::Broken` if another node takes
+    /// over before `leader` responds.
+    pub(crate) fn send_to_leader(&self, leader: NodeId, group: GroupId, request: Request, parts: Vec<Bytes>) -> Sent {
+        let mut sent = self.send_request(leader, group, request, parts);
+        let context = self.clone();
+        Box::pin(async move {
+            if let Some(response) = unless_replaced(&context.router, group, leader, &mut sent).await {
+                return response;
+            }
+
+            // A silent connection is closed only while a request is pending. If it stayed open, TCP could deliver this
+            // request minutes later, when the node may lead again.
+            if leader != context.node_id() {
+                context.work("abandoned request", async move {
+                    let _too_late = timeout(ABANDONED_TIMEOUT, sent).await;
+                });
+            }
+            Err(Failure::Broken(LEADER_REPLACED.to_owned()))
+        })
+    }
+
+    /// Returns whether this node's metadata image lacks the queue, or has another queue in its place.
+    pub(crate) fn is_deleted(&self, queue: &Queue) -> bool {
+        is_deleted(&self.image.borrow(), queue)
+    }
+
+    /// Returns whether the metadata image shows the queue as deleted before `within` has elapsed. The wait is needed
+    /// because the queue's leader may learn of a deletion before this node does.
+    pub(crate) async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
+        timeout(within, self.deleted(queue)).await.unwrap_or(false)
+    }
+
+    /// Waits until the metadata image shows the queue as deleted. Returns `false` if the node stops first.
+    pub(crate) async fn deleted(&self, queue: &Queue) -> bool {
+        let mut image = self.image.clone();
+        image.wait_for(|image| is_deleted(image, queue)).await.is_ok()
+    }
+
+    /// Returns whether the controller confirms that the log of `group` has no queue. Waiting alone proves nothing,
+    /// because this node may have stopped receiving metadata.
+    pub(crate) async fn is_confirmed_without_queue(&self, group: GroupId) -> bool {
+        let Some(image) = self.confirmed_image().await else { return false };
+        image.partition_of_group(group).is_none_or(|(topic, _)| image.queue_of_topic(topic.id).is_none())
+    }
+
+    /// Returns whether, by local knowledge, the replica is an up-to-date leader with a live quorum.
+    ///
+    /// The Raft role alone is not enough: after a stall, a replica may still consider itself the leader although the
+    /// heartbeats of other nodes already name its successor.
+    pub(crate) fn is_leader_of(&self, local: &LocalPartition) -> bool {
+        local.raft().knows_end()
+            && self.router.leads_on(local)
+            && self.leader(local.group()).node == Some(self.node_id())
+    }
+
+    pub(crate) fn queue_now(&self) -> Now {
+        let steady = i64::try_from(self.clock().monotonic().as_millis()).unwrap_or(i64::MAX);
+        Now { wall: self.clock().wall_ms(), steady }
+    }
+
+    /// Applies `read` to a queue's cursor in the local replica, which may be stale. Meant for reports to operators.
+    /// Returns `None` if this node has no replica, or the log has no queue cursor.
+    pub(crate) fn read_cursor<R>(&self, group: GroupId, read: impl FnOnce(&AckSet) -> R) -> Option<R> {
+        let local = self.router.local(group)?;
+        local.raft().partition(|machine| machine.cursor(CURSOR).map(read)).flatten()
+    }
+}
+
+fn is_deleted(image: &Image, queue: &Queue) -> bool {
+    if queue.is_partition() {
+        return image.topic_by_id(queue.topic).is_none();
+    }
+    // A topic can outlive its queue and then become a stream. The Raft group stays the same in that case, so the kind
+    // must be compared too.
+    let known = image.queue_of_topic(queue.topic);
+    known.is_none_or(|known| known.partition_group != queue.partition_group || known.is_stream() != queue.is_stream())
+}

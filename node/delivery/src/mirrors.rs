@@ -1,0 +1,184 @@
+//! Carries a step of a migration from any node to the leader of a partition, which proposes it (ADR 057).
+//!
+//! The leader validates copied batches (`entries`), but only the partition's state machine decides whether a step fits
+//! the log's epoch, phase and end. A step is sent once. Every step is safe to repeat, so the caller retries after
+//! [`MirrorError::Unavailable`].
+mod entries;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::command::{Payload, Tag};
+use model::level::Level;
+use model::mirror::{MirrorChange, Placement};
+use model::named::{Named, Report};
+use model::partition::PartitionMachine;
+use model::stream::{self, Command, StreamLimits, StreamRefusal};
+use model::{GroupId, NodeId, Reply};
+use node_base::compression::codec_of;
+use node_base::forwarding::{LEADER_REPLACED, unless_replaced};
+use node_base::peer::link::Failure;
+use node_base::router::LocalPartition;
+use node_base::rpc::queues::{Request, Response};
+use node_base::{Base, PartitionRef};
+use storage::compression::Compressor;
+use tokio::time::{Instant, sleep, timeout};
+
+use self::entries::Packer;
+pub use node_base::rpc::mirrors::{MirrorError, MirrorStatus, MirrorStep, PlacedBatch, STEP_BYTES_MAX};
+
+/// How long the leader works on a step. The sender waits twice as long.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+const LINK_TIMEOUT: Duration = Duration::from_millis(500);
+const LINK_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+type Result<T> = std::result::Result<T, MirrorError>;
+
+/// Performs `step` on the leader of `partition`, and returns the state of the log afterwards. The caller must have
+/// checked that the client is an administrator.
+pub async fn send(base: &Base, partition: PartitionRef, step: MirrorStep) -> Result<MirrorStatus> {
+    let image = base.image();
+    image.require(Level::V6).map_err(|refusal| MirrorError::Unsupported(refusal.to_string()))?;
+    let topic = image.topic_by_id(partition.topic).filter(|topic| !topic.is_internal());
+    let group = topic.and_then(|topic| topic.partition(partition.index)).ok_or(MirrorError::UnknownPartition)?.group;
+
+    let leader = base.leader(group).node.ok_or_else(|| unavailable("no leader is known at the moment"))?;
+    if leader == base.node_id() {
+        return serve(base, group, step).await;
+    }
+
+    let sent = Box::pin(forward(base, leader, group, step.encode()));
+    let response = timeout(2 * STEP_TIMEOUT, unless_replaced(&base.router, group, leader, sent)).await;
+    let response = response.map_err(|_| unavailable(format!("node {leader} did not respond")))?;
+    let response = response.ok_or_else(|| unavailable(LEADER_REPLACED))?;
+    let head = response.map_err(|_| unavailable(format!("the connection to node {leader} failed")))?;
+    match Response::decode(&head) {
+        Ok(Response::Mirror(outcome)) => outcome.0,
+        _ => Err(unavailable(format!("node {leader} sent an unexpected response"))),
+    }
+}
+
+/// The first request to a node opens the link and is not sent, so this waits briefly for the link.
+async fn forward(base: &Base, leader: NodeId, group: GroupId, step: Bytes) -> std::result::Result<Bytes, Failure> {
+    let deadline = Instant::now() + LINK_TIMEOUT;
+    loop {
+        match base.peers.queue(leader, group, Request::Mirror.encode(), vec![step.clone()]).await {
+            Err(Failure::Unreachable(_)) if Instant::now() < deadline => sleep(LINK_RETRY_DELAY).await,
+            response => return response.map(|(head, _)| head),
+        }
+    }
+}
+
+/// Serves a [`Request::Mirror`] of another node.
+pub(crate) async fn serve_peer(base: &Base, group: GroupId, parts: Vec<Bytes>) -> Response {
+    let step = parts.into_iter().next().and_then(|part| MirrorStep::decode(&part));
+    let outcome = match step {
+        Some(step) => serve(base, group, step).await,
+        None => Err(MirrorError::Unsupported("the step of the migration is malformed or too large".to_owned())),
+    };
+    Response::Mirror(Box::new(Report(outcome)))
+}
+
+async fn serve(base: &Base, group: GroupId, step: MirrorStep) -> Result<MirrorStatus> {
+    let local = base.router.local(group).filter(|local| local.role().leads);
+    let local = local.ok_or_else(|| unavailable("the leader is changing"))?;
+    let performed = timeout(STEP_TIMEOUT, Box::pin(perform(base, &local, step))).await;
+    performed.map_err(|_| unavailable("the step was not committed in time"))??;
+    local.raft().partition(status_of).ok_or(MirrorError::UnknownPartition)
+}
+
+async fn perform(base: &Base, local: &LocalPartition, step: MirrorStep) -> Result<()> {
+    match step {
+        MirrorStep::Status => local.raft().linearize().await.map(drop).map_err(unavailable),
+        MirrorStep::Change { epoch, change } => {
+            if matches!(change, MirrorChange::Open { .. } | MirrorChange::Remove(_)) {
+                current_limits(base, local)?;
+            }
+            let body = storage::codec::encode(&stream::Batch(vec![Command::Mirror(epoch, Named(change))]));
+            commit(local, vec![Payload::command(Tag::StreamBatch, base.clock().wall_ms(), body)]).await
+        }
+        MirrorStep::Append { epoch, from, to, batches } => {
+            append(base, local, Placement { epoch, from }, to, batches).await
+        }
+    }
+}
+
+async fn append(
+    base: &Base,
+    local: &LocalPartition,
+    placement: Placement,
+    to: i64,
+    batches: Vec<PlacedBatch>,
+) -> Result<()> {
+    let image = base.image();
+    let topic = image.topic_by_id(local.placement().id).ok_or(MirrorError::UnknownPartition)?;
+    if let Some(why) = base.lacks_space(local) {
+        return Err(unavailable(why));
+    }
+    base.check_disk_quota(topic.id).map_err(unavailable)?;
+    let bytes: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+    let _admission = base.budget.admit(bytes).ok_or_else(|| unavailable("the leader is too busy"))?;
+
+    let limits = current_limits(base, local)?;
+    let bytes_max =
+        if limits.is_some() { STEP_BYTES_MAX } else { image.max_message_bytes(topic, Some(base.node_id())) };
+    let mut packer = Packer::new(placement, limits, bytes_max, base.clock().wall_ms());
+    for batch in batches {
+        packer.add(batch)?;
+        tokio::task::coop::consume_budget().await;
+    }
+    let mut payloads = packer.finish(to)?;
+
+    let mut compressor = Compressor::default();
+    for payload in &mut payloads {
+        compressor.compress(payload, || codec_of(&image, topic.id, base.node_id()));
+    }
+    let _permit = base.budget.take(bytes).await;
+    commit(local, payloads).await
+}
+
+/// The limits of a JetStream stream, or `None` for any other log. Fails until the log has the limits of the metadata
+/// image, because earlier limits could leave records out of the index or delete them.
+fn current_limits(base: &Base, local: &LocalPartition) -> Result<Option<StreamLimits>> {
+    let image = base.image();
+    let stream = image.queue_of_topic(local.placement().id).and_then(|queue| image.subject_stream(queue));
+    let applied = local.raft().partition(|machine| machine.stream().limits()).unwrap_or_default();
+    if stream.is_some_and(|stream| stream.limits.version > applied.version) {
+        return Err(unavailable("the stream has not applied its configuration yet"));
+    }
+    Ok((applied.version > 0).then_some(applied))
+}
+
+/// Proposes the entries in order, and returns the first failure.
+async fn commit(local: &LocalPartition, payloads: Vec<Payload>) -> Result<()> {
+    let raft = local.raft();
+    if !raft.can_propose() {
+        raft.wake().await.map_err(unavailable)?;
+    }
+    for outcome in raft.propose(payloads).await {
+        let reply = outcome.map_err(unavailable)?.reply;
+        let Reply::Stream(replies) = reply else {
+            return Err(MirrorError::Unsupported(format!("the log entry had no effect: {reply:?}")));
+        };
+        match replies.into_iter().find_map(|reply| reply.err()) {
+            Some(StreamRefusal::Mirror(refusal)) => return Err(refusal.into()),
+            Some(refusal) => return Err(MirrorError::Unsupported(refusal.to_string())),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+fn status_of(machine: &PartitionMachine) -> MirrorStatus {
+    MirrorStatus {
+        mirror: stream::mirror::state(machine.stream()),
+        start: machine.log_start(),
+        end: machine.next_offset(),
+        last_stable: machine.last_stable_offset(),
+    }
+}
+
+fn unavailable(why: impl Display) -> MirrorError {
+    MirrorError::Unavailable(why.to_string())
+}

@@ -1,0 +1,285 @@
+//! The gateway's side of queues: publishes and consumes for this node's clients, whichever node leads the queue.
+//!
+//! Each queue gets one link on first use, which lasts until the queue is deleted or the node stops. The link tracks
+//! deliveries until their settlement is committed, and resends requests after a failover, so consumers stay subscribed
+//! when the leader changes. `link.rs` sends the requests, and `state.rs` and `holder.rs` keep the link's state.
+mod holder;
+mod link;
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, TryFutureExt};
+use model::GroupId;
+use model::controller::topology::Queue;
+use model::stream::{Position, WantedId};
+use node_base::peer::link::Failure;
+use node_base::rpc::queues::{QueueCounts, Request, Response};
+use node_base::rpc::repeats::{OUTCOME_UNKNOWN, Repeat};
+use node_cluster::access::{Permit, Read, Write};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+pub use self::link::Subscription;
+pub(crate) use self::link::{BACKOFF, Link};
+use crate::context::DeliveryContext;
+use crate::queue::responses::MAYBE_CHANGED;
+use crate::types::{ConsumeError, ConsumerSpec, Delivered, Events, Message, PublishError};
+
+/// How long a publish with a confirm waits for a leader, and how long a small publish waits for the leader's response.
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a client's request other than a publish waits for the queue's leader.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a change of the metadata image may take to reach a live node.
+pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum number of messages that one link has in flight.
+pub(crate) const WINDOW_MESSAGES: usize = 4_096;
+/// The maximum bytes that one link has in flight. The last request may exceed this limit with a single large message.
+pub(crate) const WINDOW_BYTES: usize = 4 << 20;
+
+/// Returns how long a publish request waits for its response while `bytes` are in flight. They get time to cross a link
+/// of 1 Mbit/s to the leader and again to a follower. They would otherwise time out and be resent without end.
+fn publish_timeout(bytes: usize) -> Duration {
+    const ORDINARY_BYTES: usize = 1 << 20;
+    const BYTES_PER_SECOND: usize = 64 << 10;
+    LEADER_TIMEOUT + Duration::from_secs((bytes.saturating_sub(ORDINARY_BYTES) / BYTES_PER_SECOND) as u64)
+}
+
+/// Identifies a link. A log can be addressed both as a topic partition and as a queue, and has a separate link for
+/// each.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LinkKey {
+    group: GroupId,
+    is_partition: bool,
+}
+
+/// The message that a `basic.get` has received.
+#[derive(Debug)]
+pub struct GetResult {
+    pub delivered: Delivered,
+    /// The number of messages that are still ready in the queue.
+    pub remaining: u64,
+    /// The handle through which the caller settles the message. Dropping it earlier requeues the message.
+    pub subscription: Subscription,
+}
+
+/// Publishes to queues and consumes from them for this node's clients. Cheap to clone.
+#[derive(Clone)]
+pub struct QueueGateway(Arc<Inner>);
+
+struct Inner {
+    context: DeliveryContext,
+    links: Mutex<BTreeMap<LinkKey, Arc<Link>>>,
+}
+
+impl QueueGateway {
+    pub(crate) fn new(context: DeliveryContext) -> Self {
+        Self(Arc::new(Inner { context, links: Mutex::default() }))
+    }
+
+    /// Publishes a message to one queue, without the checks of `Queues::admit`. Messages are queued in the order of the
+    /// calls. The future resolves once the message is committed, and dropping the future does not cancel the publish.
+    pub fn publish_to(
+        &self,
+        queue: Permit<Write, Arc<Queue>>,
+        message: Message,
+    ) -> BoxFuture<'static, Result<(), PublishError>> {
+        Box::pin(self.publish(queue.into_inner(), message, None).map_ok(drop))
+    }
+
+    /// Queues a message on the link to `queue` before it returns. The future resolves once the message is committed,
+    /// and yields the record's position if the caller has asked for a stream `id`.
+    pub(crate) fn publish(
+        &self,
+        queue: Arc<Queue>,
+        message: Message,
+        id: Option<WantedId>,
+    ) -> impl Future<Output = Result<Option<Position>, PublishError>> + use<> {
+        let outcome = self.link(&queue).publish(message, id);
+        let context = self.0.context.clone();
+        async move {
+            let gone = || PublishError::Unavailable("this node is stopping".to_owned());
+            match outcome?.await.unwrap_or_else(|_| Err(gone())) {
+                // The leader may learn of the queue's deletion before this node does. If the deletion is why the
+                // publish failed, report that instead of an outage.
+                Err(PublishError::Unavailable(_)) if context.is_deleted_within(&queue, METADATA_TIMEOUT).await => {
+                    Err(PublishError::NotFound)
+                }
+                published => published,
+            }
+        }
+    }
+
+    /// Awaits the publishes of a disconnected client in the background, so that they count against the memory budget
+    /// until they complete.
+    pub fn finish_publishes(&self, publishes: impl Future<Output = ()> + Send + 'static) {
+        self.0.context.work("orphaned publishes", publishes);
+    }
+
+    /// Starts a consumer (`basic.consume`) that receives its messages through `events`, and waits until the leader has
+    /// admitted it. Dropping the subscription requeues the consumer's unsettled messages.
+    pub async fn consume(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        spec: ConsumerSpec,
+        events: Events,
+    ) -> Result<Subscription, ConsumeError> {
+        require_cursor(queue)?;
+        let link = self.link(queue);
+        let answered = async {
+            link.verdicts_committed().await;
+            let (subscription, joined) = link.join(&spec, events)?;
+            joined.await.map_err(|_dropped| ConsumeError::NotFound)??;
+            Ok(subscription)
+        };
+        timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
+    }
+
+    /// Fetches one message (`basic.get`). Returns `None` if no message is ready.
+    pub async fn get(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<Option<GetResult>, ConsumeError> {
+        require_cursor(queue)?;
+        let link = self.link(queue);
+        let answered = async {
+            // A client that has just requeued a message expects this get to find it.
+            link.verdicts_committed().await;
+            let (subscription, got) = link.get()?;
+            let got = got.await.map_err(|_dropped| ConsumeError::NotFound)??;
+            Ok(got.map(|(delivered, remaining)| GetResult { delivered, remaining, subscription }))
+        };
+        timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
+    }
+
+    /// Discards the queue's ready messages (`queue.purge`), and returns their number.
+    pub async fn purge(&self, queue: &Permit<Read, Arc<Queue>>) -> Result<u64, ConsumeError> {
+        match self.ask_queue(queue, Request::Purge, &[]).await?.0 {
+            Response::Purged(count) => Ok(count),
+            other => Err(ConsumeError::unexpected(&other)),
+        }
+    }
+
+    /// Asks the leader how many of the queue's messages are in each state.
+    pub async fn counts(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
+        self.ask_counts(queue, &[]).await
+    }
+
+    /// Tells the leader that a client has declared the queue again, which postpones its expiry, and returns the queue's
+    /// counts. If the queue is already being deleted, waits for the deletion and returns `NotFound`.
+    #[doc(hidden)]
+    pub async fn renew_queue(&self, queue: &Arc<Queue>) -> Result<QueueCounts, ConsumeError> {
+        self.ask_counts(queue, &[Bytes::from_static(b"renew")]).await
+    }
+
+    async fn ask_counts(&self, queue: &Arc<Queue>, parts: &[Bytes]) -> Result<QueueCounts, ConsumeError> {
+        match self.ask_queue(queue, Request::Count, parts).await?.0 {
+            Response::Counted(counts) => Ok(counts),
+            other => Err(ConsumeError::unexpected(&other)),
+        }
+    }
+
+    /// Sends `request` to the queue's leader, and retries for up to `REQUEST_TIMEOUT`. Returns the response and its
+    /// frame parts. The response reflects the requeues, rejections and consumer changes that happened on this node
+    /// before the call.
+    #[doc(hidden)]
+    pub async fn ask_queue(
+        &self,
+        queue: &Arc<Queue>,
+        request: Request,
+        parts: &[Bytes],
+    ) -> Result<(Response, Vec<Bytes>), ConsumeError> {
+        if !matches!(request, Request::Count) {
+            require_cursor(queue)?;
+        }
+
+        let answered = async {
+            if let Some(link) = self.linked(queue.partition_group) {
+                link.verdicts_committed().await;
+                link.consumers_reported().await;
+            }
+
+            let mut pauses = BACKOFF;
+            loop {
+                if self.0.context.is_deleted(queue) {
+                    return Err(ConsumeError::NotFound);
+                }
+                let group = queue.partition_group;
+                if let Some(leader) = self.0.context.router.leader(group).node {
+                    match self.0.context.send_to_leader(leader, group, request.clone(), parts.to_vec()).await {
+                        Ok((MAYBE_CHANGED, _)) | Err(Failure::Broken(_)) if request.repeat() == Repeat::Never => {
+                            return Err(ConsumeError::Unavailable(OUTCOME_UNKNOWN.to_owned()));
+                        }
+                        Ok((Response::NotHere, _)) | Err(_) => {}
+                        Ok(response) => return Ok(response),
+                    }
+                }
+                tokio::time::sleep(pauses.take()).await;
+            }
+        };
+        timeout(REQUEST_TIMEOUT, answered).await.unwrap_or_else(|_elapsed| Err(timeout_error()))
+    }
+
+    /// Returns whether this node's metadata image shows the queue as deleted, waiting up to `within` for that. The
+    /// leader may learn of a deletion before this node does.
+    pub async fn is_deleted_within(&self, queue: &Queue, within: Duration) -> bool {
+        self.0.context.is_deleted_within(queue, within).await
+    }
+
+    /// Returns the link to `queue`, and starts it on first use.
+    fn link(&self, queue: &Arc<Queue>) -> Arc<Link> {
+        let mut links = self.0.links.lock();
+        let key = LinkKey { group: queue.partition_group, is_partition: queue.is_partition() };
+        let link = links.entry(key).or_insert_with(|| {
+            let link = Link::new(self.0.context.clone(), queue.clone(), self.0.context.session());
+            self.0.context.work("queue link", link.clone().run());
+            link
+        });
+        link.clone()
+    }
+
+    /// Returns the link to the queue whose log is `group`, or `None` if this node has not used that queue.
+    pub(crate) fn linked(&self, group: GroupId) -> Option<Arc<Link>> {
+        self.0.links.lock().get(&LinkKey { group, is_partition: false }).cloned()
+    }
+
+    /// Returns the Raft groups of all logs to which this node has a link.
+    pub(crate) fn linked_groups(&self) -> Vec<GroupId> {
+        self.0.links.lock().keys().map(|key| key.group).collect()
+    }
+
+    /// Ends this node's links to the log of `group`, if their queue or topic is deleted.
+    pub(crate) fn end_links(&self, group: GroupId) {
+        for is_partition in [false, true] {
+            let key = LinkKey { group, is_partition };
+            let link = self.0.links.lock().get(&key).cloned();
+            if let Some(link) = link.filter(|link| self.0.context.is_deleted(link.queue())) {
+                self.0.links.lock().remove(&key);
+                link.end("the queue was deleted");
+            }
+        }
+    }
+
+    /// Takes the messages of the queue whose log is `group` away from this node's consumers, for a recovery.
+    #[doc(hidden)]
+    pub fn void_deliveries(&self, group: GroupId) {
+        if let Some(link) = self.linked(group) {
+            link.void_deliveries();
+        }
+    }
+
+    /// Drops all links when the node stops.
+    pub(crate) fn drop_links(&self) {
+        let links = std::mem::take(&mut *self.0.links.lock());
+        drop(links);
+    }
+}
+
+/// Fails if `queue` is a stream. A stream lacks the queue cursor that operations such as get and purge need.
+pub fn require_cursor(queue: &Queue) -> Result<(), ConsumeError> {
+    if queue.is_stream() { Err(ConsumeError::Stream) } else { Ok(()) }
+}
+
+pub(crate) fn timeout_error() -> ConsumeError {
+    ConsumeError::Unavailable("the queue has no leader, or its leader did not respond in time".to_owned())
+}

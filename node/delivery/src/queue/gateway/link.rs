@@ -1,0 +1,214 @@
+//! A gateway's link to one queue: a task that finds the queue's leader, sends it the pending requests, and resends them
+//! after a failover. The link only relays; the leader decides what becomes of a message.
+//!
+//! The methods in this file record what clients ask for, and wake the task (`task`, `publishes`).
+mod in_flight;
+mod publishes;
+mod subscription;
+mod task;
+mod window;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::NodeId;
+use model::controller::topology::Queue;
+use model::cursor::ackset::Verdict;
+use model::pauses::Pauses;
+use model::stream::WantedId;
+use node_base::rpc::queues::{Attachment, Item, Request, Response};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
+
+use self::in_flight::RpcResult;
+pub use self::subscription::Subscription;
+use self::subscription::pump;
+use super::state::{GetOutcome, Published, QueuedPublish, State};
+use crate::context::DeliveryContext;
+use crate::types::{AnswerDelay, ConsumeError, ConsumerSpec, Events, Message, MessagesLost, PublishError};
+
+/// The backoff between attempts to reach a leader. It starts short, because a new queue has a leader within
+/// milliseconds.
+pub(crate) const BACKOFF: Pauses = Pauses::doubling(Duration::from_millis(2), Duration::from_millis(30));
+/// Keeps the released target for the log messages of the submodules.
+const LOG_TARGET: &str = module_path!();
+
+pub(crate) struct Link {
+    context: DeliveryContext,
+    queue: Arc<Queue>,
+    session: u64,
+    state: Mutex<State>,
+    wake: Notify,
+    /// Notified when a request completes or the link ends, to wake the callers of `until`.
+    progress: Notify,
+}
+
+impl Link {
+    /// Creates a link, which sends nothing until the caller spawns `Link::run`.
+    pub(super) fn new(context: DeliveryContext, queue: Arc<Queue>, session: u64) -> Arc<Self> {
+        Arc::new(Self {
+            context,
+            queue,
+            session,
+            state: Mutex::default(),
+            wake: Notify::new(),
+            progress: Notify::new(),
+        })
+    }
+
+    /// Applies `change` to the state, and wakes the link's task to send any resulting requests.
+    fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let changed = change(&mut self.state.lock());
+        self.wake.notify_one();
+        changed
+    }
+
+    pub(super) fn publish(
+        &self,
+        message: Message,
+        id: Option<WantedId>,
+    ) -> Result<oneshot::Receiver<Published>, PublishError> {
+        let (responder, outcome) = oneshot::channel();
+        let waiting = QueuedPublish { message, id, since: Instant::now(), responder, doubt: None, floor: None };
+        self.change(|state| state.publish(waiting, self.context.config().limits.request_memory_bytes)).map(|()| outcome)
+    }
+
+    pub(super) fn join(
+        self: &Arc<Self>,
+        spec: &ConsumerSpec,
+        events: Events,
+    ) -> Result<(Subscription, oneshot::Receiver<Result<(), ConsumeError>>), ConsumeError> {
+        let (waiting, taken) = mpsc::unbounded_channel();
+        let (responder, joined) = oneshot::channel();
+        let (consumer, unread) = self.change(|state| {
+            if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.join(spec, waiting, responder)) }
+        })?;
+        self.context.work("consumer events", pump(taken, events, unread, Arc::downgrade(self), consumer));
+        Ok((Subscription::new(self.clone(), consumer), joined))
+    }
+
+    pub(super) fn get(self: &Arc<Self>) -> Result<(Subscription, oneshot::Receiver<GetOutcome>), ConsumeError> {
+        let (responder, got) = oneshot::channel();
+        let consumer =
+            self.change(|state| if state.is_over() { Err(ConsumeError::NotFound) } else { Ok(state.get(responder)) })?;
+        Ok((Subscription::new(self.clone(), consumer), got))
+    }
+
+    pub(super) fn settle(&self, consumer: u64, offset: i64, verdict: Verdict) {
+        self.change(|state| state.settle(consumer, offset, verdict));
+    }
+
+    /// Queues a settlement before it returns. The future resolves once the settlement is committed or the queue is
+    /// deleted. It fails if the leader has already rejected the consumer.
+    pub(super) fn settle_awaited(
+        self: Arc<Self>,
+        consumer: u64,
+        offset: i64,
+        verdict: Verdict,
+    ) -> BoxFuture<'static, Result<(), MessagesLost>> {
+        let awaited = self.change(|state| state.settle_awaited(consumer, offset, verdict));
+        Box::pin(async move {
+            let awaited = awaited.ok_or_else(|| MessagesLost { queue: self.queue.name.clone() })?;
+            self.until(move |state| state.progress.has_committed(awaited)).await;
+            Ok(())
+        })
+    }
+
+    pub(super) fn set_credit(&self, consumer: u64, credit: u32) {
+        self.change(|state| state.set_credit(consumer, credit));
+    }
+
+    pub(super) fn set_answer_delay(&self, consumer: u64, delay: AnswerDelay) {
+        self.change(|state| state.set_answer_delay(consumer, delay));
+    }
+
+    pub(super) fn retire(&self, consumer: u64) {
+        self.change(|state| state.retire(consumer));
+    }
+
+    pub(super) fn resume(&self, consumer: u64) {
+        self.change(|state| state.resume(consumer));
+    }
+
+    pub(super) fn watch_departure(&self, consumer: u64) -> Option<oneshot::Receiver<()>> {
+        self.state.lock().watch_departure(consumer)
+    }
+
+    pub(super) fn watch_loss(&self, consumer: u64) -> oneshot::Receiver<MessagesLost> {
+        self.state.lock().watch_loss(consumer)
+    }
+
+    pub(super) fn leave(&self, consumer: u64) {
+        self.change(|state| state.leave(consumer));
+    }
+
+    pub(crate) fn end(&self, why: &str) {
+        self.change(|state| state.end(why));
+        self.progress.notify_waiters();
+    }
+
+    pub(super) fn void_deliveries(&self) {
+        self.change(|state| state.void_deliveries(&self.queue.name));
+        self.progress.notify_waiters();
+    }
+
+    /// Waits until all requeues and rejections made so far on this link are committed. Plain acknowledgements are not
+    /// awaited, because they do not change which messages are ready.
+    pub(super) async fn verdicts_committed(&self) {
+        let last = self.state.lock().progress.last_verdict;
+        self.until(|state| state.progress.has_committed(last)).await;
+    }
+
+    /// Waits until the leader has confirmed all consumer changes made so far on this link.
+    pub(super) async fn consumers_reported(&self) {
+        let needed = self.state.lock().report_needed();
+        self.until(|state| state.progress.answered >= needed).await;
+    }
+
+    /// Waits until `is_done` holds or the link has ended.
+    async fn until(&self, is_done: impl Fn(&State) -> bool) {
+        let is_done = || {
+            let state = self.state.lock();
+            state.is_over() || is_done(&state)
+        };
+        loop {
+            let progress = self.progress.notified();
+            if is_done() {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    pub(crate) fn queue(&self) -> &Arc<Queue> {
+        &self.queue
+    }
+
+    /// Handles the leader's `Request::Deliver`. Responds with `NotHere` if the attachment is stale or belongs to an
+    /// earlier run of this node.
+    pub(crate) fn deliver(&self, attachment: Attachment, push: u64, items: &[Item], parts: &[Bytes]) -> Response {
+        let ours = attachment.session == self.session;
+        let taken = ours && self.change(|state| state.deliver(attachment, push, items, parts));
+        if taken { Response::Done } else { Response::NotHere }
+    }
+
+    /// Returns whether the link has no consumers and nothing to report. A new leader asks this, so the call also wakes
+    /// the link's task to find that leader at once.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.change(|state| !state.is_needed())
+    }
+
+    fn send(&self, to: NodeId, request: Request, parts: Vec<Bytes>) -> BoxFuture<'static, RpcResult> {
+        self.context.send_to_leader(to, self.queue.partition_group, request, parts)
+    }
+}
+
+impl fmt::Debug for Link {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Link({})", self.queue.name)
+    }
+}

@@ -1,0 +1,257 @@
+//! Sends a link's publishes, and decides for each message whether to confirm, fail or resend it.
+use bytes::Bytes;
+use model::NodeId;
+use model::controller::topology::Overflow;
+use model::level::Level;
+use model::planted::{self, Bug};
+use node_base::peer::link::Failure;
+use node_base::rpc::queues::{Request, Response, Unpublished};
+use tokio::time::{Instant, timeout};
+
+use super::in_flight::{InFlight, RpcResult};
+use super::window::SentRequest;
+use super::{LOG_TARGET, Link};
+use crate::queue::gateway::state::{Doubt, QueuedPublish, State, bytes_of};
+use crate::queue::gateway::{LEADER_TIMEOUT, publish_timeout};
+use crate::queue::publish_trailer::PublishTrailer;
+use crate::queue::responses::{FIRST_COPY_UNKNOWN, MAYBE_APPENDED};
+use crate::types::PublishError;
+
+impl Link {
+    /// Fails the publishes that no leader has accepted within `LEADER_TIMEOUT`.
+    pub(super) fn expire(&self, state: &mut State, now: Instant) {
+        let expired = state.take_expired(now, LEADER_TIMEOUT);
+        let lost = expired.iter().filter(|waiting| waiting.message.unconfirmed).count();
+        if lost > 0 {
+            tracing::warn!(
+                target: LOG_TARGET,
+                queue = self.queue.name,
+                lost,
+                "dropped messages that were published without confirms: the publisher has disconnected, and the \
+                 queue did not accept them in time"
+            );
+        }
+
+        for waiting in expired {
+            let reason = format!("no leader of the queue accepted the message within {} s", LEADER_TIMEOUT.as_secs());
+            let _gone = waiting.responder.send(Err(PublishError::Unavailable(reason)));
+        }
+    }
+
+    /// Sends as many publish requests as the window allows. Returns the end of the wait if the remaining messages wait
+    /// for more to fill their request, as with Kafka's `linger.ms`.
+    pub(super) fn publish_all(
+        &self,
+        state: &mut State,
+        leader: NodeId,
+        term: u64,
+        in_flight: &mut InFlight,
+    ) -> Option<Instant> {
+        let now = Instant::now();
+        while state.publish_bytes() > 0 && in_flight.window.is_open(leader, term, now) {
+            let is_due = match in_flight.publishes.is_empty() {
+                true => state.publish_bytes() >= in_flight.linger.wanted(now),
+                false => in_flight.linger.until().is_some_and(|until| now >= until),
+            };
+            if !is_due && !state.has_full_request() {
+                return in_flight.linger.until();
+            }
+            self.send_publishes(state.take_publishes(), leader, term, in_flight);
+        }
+        None
+    }
+
+    fn send_publishes(&self, messages: Vec<QueuedPublish>, leader: NodeId, term: u64, in_flight: &mut InFlight) {
+        let sent_at = Instant::now();
+        let round_trips = &self.context.peers.round_trips;
+        let to_leader = round_trips.of_node(leader).unwrap_or_default();
+        // This node's own distances serve as an estimate of the leader's distance from its quorum.
+        let mut to_quorum = to_leader;
+        if let Some(local) = self.context.router.local(self.queue.partition_group) {
+            let committed = local.raft().partition(|machine| machine.high_watermark());
+            in_flight.floor = in_flight.floor.max(committed.unwrap_or(0));
+            to_quorum = round_trips.of_quorum(&local.raft().status().borrow().voters);
+        }
+        in_flight.linger.proposed(bytes_of(&messages));
+        in_flight.linger.pipeline(to_leader + to_quorum, sent_at);
+
+        let appends_in_rounds = self.queue.spec.arguments.overflow != Overflow::DropHead;
+        let is_pipelined = !appends_in_rounds && self.context.image.borrow().require(Level::V6).is_ok();
+        let sequence = is_pipelined.then(|| in_flight.window.next_sequence());
+        let options = messages.iter().map(|one| (one.message.options, one.id));
+        let request = match sequence {
+            Some(sequence) => Request::Pipelined(sequence, options.collect()),
+            None if messages.iter().any(|one| one.id.is_some()) => Request::Append(options.collect()),
+            None => Request::Publish(options.map(|(options, _)| options).collect()),
+        };
+        let mut parts: Vec<Bytes> = messages.iter().map(|one| one.message.batch.clone()).collect();
+        let described = if messages.iter().any(|one| one.floor.is_some()) { &messages[..] } else { &[] };
+        let trailer = PublishTrailer {
+            floors: described.iter().map(|one| one.floor).collect(),
+            term: (!planted::is(Bug::PublishOmitsTerm)).then_some(term),
+            allows_duplicates: described.iter().map(|one| one.message.allows_duplicate).collect(),
+        };
+        parts.extend(trailer.into_parts());
+
+        let answer = self.send(leader, request, parts);
+        in_flight.window.push(SentRequest { messages, leader, term, sequence, floor: in_flight.floor, sent_at });
+        let limit = publish_timeout(in_flight.window.bytes());
+        in_flight.publishes.push_back(Box::pin(async move {
+            let late = || Failure::Broken("the queue's leader did not respond in time".to_owned());
+            timeout(limit, answer).await.unwrap_or_else(|_elapsed| Err(late()))
+        }));
+    }
+
+    /// Handles the response to the oldest publish request in flight.
+    pub(super) fn publish_completed(&self, answer: RpcResult, in_flight: &mut InFlight) {
+        let Some(request) = in_flight.window.pop() else { return };
+        let SentRequest { messages, term, sequence, mut floor, sent_at, .. } = request;
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        in_flight.linger.decided(bytes_of(&messages), now - sent_at, state.publish_bytes(), now);
+
+        // A dead leader is detected by this time, so a leader that still leads then is alive.
+        let until = now + self.context.config().raft.node_dead_after * 2;
+        let again = published(messages, answer, &mut floor, |why| Doubt { term, until, why });
+        in_flight.floor = in_flight.floor.max(floor);
+        if again.is_empty() {
+            in_flight.pauses.reset();
+        }
+
+        let again = in_flight.window.resend(sequence, again);
+        if !again.is_empty() {
+            in_flight.wait();
+            state.publish_again(again);
+        }
+    }
+}
+
+/// Reports each outcome of a publish request to its publisher. Returns the messages to resend, because they were not
+/// appended or their outcome is unknown. Also raises the link's `floor` above the confirmed records, since a node
+/// without a replica cannot read the log's high watermark.
+fn published(
+    mut waiting: Vec<QueuedPublish>,
+    answer: RpcResult,
+    floor: &mut i64,
+    doubt: impl Fn(String) -> Doubt,
+) -> Vec<QueuedPublish> {
+    let sent_floor = *floor;
+    let outcomes = match answer {
+        Ok((Response::Appended(outcomes), _)) => outcomes,
+        Ok((Response::Published(outcomes), _)) => outcomes.into_iter().map(|outcome| outcome.map(|()| None)).collect(),
+        Ok(_) | Err(Failure::Unreachable(_)) => return waiting,
+        Err(Failure::Broken(why)) => {
+            for one in &mut waiting {
+                one.doubt = Some(doubt(why.clone()));
+                one.note_floor(sent_floor);
+            }
+            return waiting;
+        }
+        Err(Failure::Refused(why)) => vec![Err(Unpublished::Failed(why.to_string())); waiting.len()],
+    };
+    let mut again = Vec::new();
+    let silent = || Err(Unpublished::Failed("the queue's leader returned no result for the message".to_owned()));
+    let outcomes = outcomes.into_iter().chain(std::iter::repeat_with(silent));
+    for (mut one, outcome) in waiting.into_iter().zip(outcomes) {
+        if outcome == Err(MAYBE_APPENDED) {
+            one.note_floor(sent_floor);
+        }
+        let outcome = match outcome {
+            Ok(position) => {
+                *floor = position.map_or(0, |position| position.offset + 1).max(*floor);
+                Ok(position)
+            }
+            Err(Unpublished::NotHere | Unpublished::Early) => {
+                again.push(one);
+                continue;
+            }
+            // A publisher without confirms cannot be told of the failure, so the link keeps trying.
+            Err(Unpublished::Failed(why)) if one.message.unconfirmed && why != FIRST_COPY_UNKNOWN => {
+                again.push(one);
+                continue;
+            }
+            Err(Unpublished::Id(refusal)) => Err(PublishError::Id(refusal)),
+            Err(Unpublished::Full) => Err(PublishError::Rejected),
+            Err(Unpublished::Failed(why)) => Err(PublishError::Unavailable(why)),
+        };
+        let _gone = one.responder.send(outcome);
+    }
+    again
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use model::stream::{Id, Position, WantedId};
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::queue::gateway::state::Published;
+    use crate::types::{Message, PublishOptions};
+
+    type Outcome = oneshot::Receiver<Published>;
+
+    fn waiting(unconfirmed: bool) -> (QueuedPublish, Outcome) {
+        let (responder, outcome) = oneshot::channel();
+        let message = Message {
+            batch: Bytes::from_static(b"x"),
+            options: PublishOptions::default(),
+            unconfirmed,
+            allows_duplicate: unconfirmed,
+        };
+        (QueuedPublish { message, id: None, since: Instant::now(), responder, doubt: None, floor: None }, outcome)
+    }
+
+    const LEADS_ON: Duration = Duration::from_secs(1);
+
+    /// Returns a state with two publishes of term 3 whose outcome is unknown, and their receivers. Only the first
+    /// publish has a confirm.
+    fn in_doubt() -> (State, Outcome, Outcome) {
+        let ((confirmed, nack), (plain, nothing)) = (waiting(false), waiting(true));
+        let doubt = |why| Doubt { term: 3, until: Instant::now() + LEADS_ON, why };
+        let again =
+            published(vec![confirmed, plain], Err(Failure::Broken("its leader died".to_owned())), &mut 0, doubt);
+        let mut state = State::default();
+        state.publish_again(again);
+        (state, nack, nothing)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_record_that_may_be_appended_gets_a_floor_and_keeps_its_first() {
+        let records = (0..3).map(|_| QueuedPublish { id: Some(WantedId::Next), ..waiting(false).0 }).collect();
+        let doubt = |why| Doubt { term: 3, until: Instant::now(), why };
+        let stored = Ok(Some(Position { offset: 8, id: Id::ZERO }));
+        let response = Response::Appended(vec![stored, Err(MAYBE_APPENDED), Err(Unpublished::NotHere)]);
+        let mut floor = 5;
+        let again = published(records, Ok((response, Vec::new())), &mut floor, doubt);
+        assert_eq!([again[0].floor, again[1].floor], [Some(5), None]);
+
+        let again = published(again, Err(Failure::Broken("its leader died".to_owned())), &mut floor, doubt);
+        assert_eq!([again[0].floor, again[1].floor], [Some(5), Some(9)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_publish_in_doubt_is_sent_again_to_the_next_leader() {
+        let (mut state, mut nack, mut nothing) = in_doubt();
+        assert!(!state.settle_doubts(3, Instant::now()), "the leader is not yet known to be dead");
+        assert!(state.settle_doubts(4, Instant::now()));
+        assert_eq!(state.take_publishes().len(), 2);
+        assert!(nack.try_recv().is_err() && nothing.try_recv().is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_publish_in_doubt_is_nacked_if_the_same_leader_stays_unless_it_has_no_confirm() {
+        let (mut state, mut nack, mut nothing) = in_doubt();
+        tokio::time::advance(LEADS_ON).await;
+        assert!(state.settle_doubts(3, Instant::now()));
+        assert!(matches!(nack.try_recv(), Ok(Err(PublishError::Unavailable(_)))));
+        assert!(nothing.try_recv().is_err());
+        let left = state.take_publishes();
+        assert_eq!(
+            left.iter().map(|one| one.message.unconfirmed).collect::<Vec<_>>(),
+            [true],
+            "no nack can report a loss"
+        );
+    }
+}

@@ -1,0 +1,196 @@
+//! Handles requests for the readers of a log on the log's leader.
+//!
+//! Invariant: pulling, waiting and describing write no reader state to the log, and a retried pull reads from the same
+//! position.
+mod backlog;
+mod describe;
+mod lifecycle;
+mod pull;
+mod table;
+mod wait;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::level::Level;
+use model::named::Report;
+use model::stream::{ConsumerView, Reader, ReaderRef, StreamRefusal};
+use node_base::rpc::streams::{CallError, CursorCall, Outcome, PullError, ReaderCall};
+use node_base::rpc::subjects::Interest;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use crate::proposals::Result;
+use crate::served_log::ServedLog;
+use crate::stream::leader::StreamLeader;
+use crate::subject_index::SubjectIndex;
+use table::{LiveReader, ReaderTable};
+
+pub(crate) use table::OFFER_PARTS;
+
+/// Serves the readers of one log on its leader.
+pub(crate) struct ReaderLeader {
+    log: Arc<ServedLog>,
+    index: Arc<SubjectIndex>,
+    stream: Arc<StreamLeader>,
+    table: Mutex<ReaderTable>,
+    /// Notified when a gateway reports how far it has sent a reader's messages. `await_sent` waits on this.
+    has_notes: Notify,
+}
+
+impl ReaderLeader {
+    pub(crate) fn new(log: Arc<ServedLog>, index: Arc<SubjectIndex>, stream: Arc<StreamLeader>) -> Self {
+        Self { log, index, stream, table: Mutex::default(), has_notes: Notify::new() }
+    }
+
+    /// Handles a gateway's reader request. Returns the response and, for a pull, the parts that carry the records.
+    pub(crate) async fn serve_readers(&self, call: ReaderCall) -> Result<(Outcome, Vec<Bytes>)> {
+        let outcome = match call {
+            ReaderCall::Pull { note, take, fit } => return self.pull(note, take, fit).await,
+            ReaderCall::Open { .. } if self.log.context.image().require(Level::V5).is_err() => {
+                return Err(CallError::Retry);
+            }
+            ReaderCall::Open { name, token, from, lasts_below, rules } => {
+                self.open(Reader { name, generation: 0, token, rules: rules.0, lasts_below }, from).await?
+            }
+            ReaderCall::Note(notes) => {
+                let now_ms = self.log.wall_ms();
+                for note in &notes {
+                    self.with_reader(&note.which, |live| live.note(note, now_ms))?;
+                }
+                self.has_notes.notify_waiters();
+                Outcome::Changed(0)
+            }
+            ReaderCall::Wait { seen, with_subjects } => Outcome::News(self.news(seen, with_subjects).await?),
+        };
+        Ok((outcome, Vec::new()))
+    }
+
+    /// Handles a named-cursor request whose name belongs to a reader. Returns `None` if the reader had to be promoted
+    /// to a named cursor; the caller must then pass the request on to that cursor.
+    pub(crate) async fn serve_as_cursor(&self, which: ReaderRef, call: &CursorCall) -> Result<Option<Outcome>> {
+        // The retry finds the reader gone, so a client that creates it again gets a new one.
+        if self.with_reader(&which, |live| live.has_expired)? == Some(true) {
+            return Err(CallError::Retry);
+        }
+        Ok(Some(match call {
+            _ if call.is_for_group() => return self.log.confirm().await.and(Err(StreamRefusal::Exists.into())),
+            CursorCall::Describe => {
+                self.log.confirm().await?;
+                // A client waits for as many messages as the description reports, so messages beyond the stream's
+                // maximum age must be trimmed before they are counted.
+                let _or_later = Box::pin(self.stream.trim_by_age()).await;
+                self.await_sent(&which).await;
+                Outcome::Cursors(Report(vec![self.reader_view(&which, true).await?]))
+            }
+            CursorCall::Consumers { .. } => {
+                let puller = self.with_reader(&which, |live| {
+                    let (name, seen_ms) = live.puller.clone()?;
+                    Some(ConsumerView { name, pending: 0, seen_ms, active_ms: live.active_ms })
+                })?;
+                Outcome::Consumers(puller.flatten().into_iter().collect())
+            }
+            CursorCall::Pending(_) => Outcome::Pending(Vec::new()),
+
+            CursorCall::Close { generation }
+            | CursorCall::SetRules { generation, .. }
+            | CursorCall::Pause { generation, .. }
+                if *generation != which.generation =>
+            {
+                return self.log.confirm().await.and(Err(StreamRefusal::NoCursor.into()));
+            }
+            CursorCall::Close { .. } => self.close_readers(&[which]).await.map(|()| Outcome::Changed(1))?,
+            CursorCall::Seek(_)
+            | CursorCall::Skip(_)
+            | CursorCall::Configure(_)
+            | CursorCall::SetRules { .. }
+            | CursorCall::Pause { .. } => {
+                // Only a named cursor supports these changes. Wait for any page in flight first, so that the cursor
+                // starts after the messages that the client has received.
+                self.await_sent(&which).await;
+                let unread = self.unread(&which).await?;
+                self.promote(&which, &[unread.lasts(), &[unread.selection.lasts_below]].concat()).await?;
+                return Ok(None);
+            }
+
+            CursorCall::Pull { .. } | CursorCall::PullOrWait { .. } | CursorCall::AwaitWakeUps { .. } => {
+                // The gateway takes this consumer for a named cursor, and must look it up again.
+                return Err(PullError::Reconfigured.into());
+            }
+            CursorCall::Settle(_) | CursorCall::SettleGeneration { .. } => {
+                self.with_reader(&which, LiveReader::note_use)?;
+                Outcome::Changed(0)
+            }
+            CursorCall::GiveBack(_) | CursorCall::Revive(_) | CursorCall::Leave { .. } => Outcome::Changed(0),
+            CursorCall::Take { .. }
+            | CursorCall::TakeOrWait { .. }
+            | CursorCall::Claim { .. }
+            | CursorCall::Accept(_)
+            | CursorCall::AcceptAndDelete(..)
+            | CursorCall::ClaimIdle { .. }
+            | CursorCall::Replace { .. }
+            | CursorCall::AddConsumer(_)
+            | CursorCall::RemoveConsumer(_) => return Err(StreamRefusal::Exists.into()),
+        }))
+    }
+
+    pub(crate) fn reader_named(&self, name: &str) -> Result<Option<ReaderRef>> {
+        self.log.machine(|machine| machine.stream().reader(name).map(|(reader, _)| reader.which()))
+    }
+
+    /// Adds the reader to the in-memory table, or removes it, to match the replicated state.
+    pub(crate) fn sync_reader(&self, which: &ReaderRef) -> Result<()> {
+        self.with_reader(which, |_| ()).map(drop)
+    }
+
+    /// Returns the offers of the push readers, in up to `OFFER_PARTS` shards. An offer announces a push consumer's
+    /// delivery subject, so that a node with a subscriber to that subject starts pulling.
+    pub(crate) fn offers(&self) -> BTreeMap<u8, Arc<BTreeSet<Interest>>> {
+        self.table().offers.clone()
+    }
+
+    /// Discards all reader state that is not replicated, including uncommitted positions.
+    pub(crate) fn clear(&self) {
+        *self.table.lock() = ReaderTable::default();
+    }
+
+    /// Locks the reader table, and empties it first if a new Raft term has begun. Never call this while reading the
+    /// state machine: `with_reader` takes the two locks in the opposite order.
+    fn table(&self) -> MutexGuard<'_, ReaderTable> {
+        let term = self.log.local.raft().status_now().term;
+        let mut table = self.table.lock();
+        if table.term < term {
+            *table = ReaderTable::of_term(term);
+        }
+        table
+    }
+
+    /// Synchronizes the reader's table entry with the replicated state, then runs `change` on the entry. Returns `None`
+    /// if the reader has been closed or promoted.
+    fn with_reader<R>(&self, which: &ReaderRef, change: impl FnOnce(&mut LiveReader) -> R) -> Result<Option<R>> {
+        let mut table = self.table();
+        let has_changed = self.log.machine(|machine| match machine.stream().reader_at(which) {
+            Some(_) if table.live.contains_key(which) => false,
+            Some((reader, committed)) => {
+                table.insert(which.clone(), LiveReader::new(reader, committed, self.offer_of(reader)));
+                true
+            }
+            None => table.remove(which),
+        })?;
+
+        let live = table.live.get_mut(which);
+        if has_changed {
+            self.log.needs_maintenance.notify_one();
+            if live.is_none() {
+                // Wake the gateways' long polls, which report the ended reader.
+                self.log.local.pulse();
+            }
+        }
+        Ok(live.map(change))
+    }
+
+    fn offer_of(&self, reader: &Reader) -> Option<Interest> {
+        Some(self.log.offer(&reader.name, reader.generation, reader.leases()?.pushes_to.clone()?))
+    }
+}

@@ -1,0 +1,522 @@
+//! Appends to, reads, waits for and trims streams on the gateway, the node that the client is connected to.
+//!
+//! Invariant: a request is retried, across leader changes, until a leader responds or `LEADER_TIMEOUT` passes.
+//! If an attempt may have taken effect, `rpc/repeats.rs` decides whether the next one can give the true response.
+mod deletion;
+mod expiry;
+pub(crate) mod keyed;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use model::controller::topology::{KindRefusal, LogOperation};
+use model::level::{Level, LevelTooLow};
+use model::stream::{Condition, Id, Position, RulesError, StreamRefusal, StreamView, Usage, WantedId};
+use model::{NodeId, subject};
+use node_base::DiskQuotaReached;
+use node_base::message::nats::is_deletion;
+use node_base::message::{PROPERTIES, marked, without_foreign_user_ids};
+use node_base::peer::link::Failure;
+use node_base::rpc::queues::{Request, Response};
+use node_base::rpc::repeats::{OUTCOME_UNKNOWN, Repeat};
+use node_base::rpc::streams::{Call, CallError, Outcome};
+use node_cluster::access::{Caller, Delete, Describe, Forbidden, Permit, Read, Write};
+use node_cluster::log::InvalidBatch;
+use raft::Witness;
+use tokio::time::{Instant, sleep};
+use wire::compression::Compression;
+use wire::kafka::batch::{Batch, BatchBuilder};
+
+use crate::address::digest;
+use crate::context::DeliveryContext;
+use crate::page::PAGE_MAX;
+use crate::queue::gateway::{BACKOFF, LEADER_TIMEOUT, METADATA_TIMEOUT, QueueGateway};
+use crate::{
+    Message, NamedCursor, Page, PublishError, PublishOptions, PullError, RangeBound, ReadRange, ReadWatermark,
+    StreamCounters, StreamEntry, StreamHandle, SubjectCount, SubjectCounts, TrimRequest,
+};
+
+/// The minimum time that a leader has to respond to a request.
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
+/// The maximum number of ids or keys in a request for which the leader must look up each one in the log.
+pub(crate) const LOOKUPS_MAX: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum StreamError {
+    #[error("the stream was deleted")]
+    Deleted,
+    /// The request was rejected and has changed nothing.
+    #[error(transparent)]
+    Refused(#[from] StreamRefusal),
+    #[error(transparent)]
+    Kind(#[from] KindRefusal),
+    #[error(transparent)]
+    Level(#[from] LevelTooLow),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Rules(#[from] RulesError),
+    /// A record violates the configuration of its topic.
+    #[error(transparent)]
+    Invalid(#[from] InvalidBatch),
+    #[error(transparent)]
+    NotPulled(#[from] PullError),
+    /// The request exceeds a limit of the queue or of the node, and has changed nothing.
+    #[error("{0}")]
+    Limit(String),
+    /// The outcome is unknown: the request may have taken effect.
+    #[error(transparent)]
+    Unavailable(Unavailability),
+}
+
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum Unavailability {
+    #[error("the stream is unavailable: {0}")]
+    NoResponse(String),
+    /// The log has a leader again, but only the lost response of an earlier attempt could tell the result.
+    #[error("{OUTCOME_UNKNOWN}")]
+    ResultLost,
+}
+
+impl StreamError {
+    pub fn unavailable(why: impl ToString) -> Self {
+        Self::Unavailable(Unavailability::NoResponse(why.to_string()))
+    }
+}
+
+/// For a caller that does not need the number of records that it has deleted or acknowledged. Such a request is
+/// complete even if that number is lost.
+pub fn without_count(result: Result<u64, StreamError>) -> Result<(), StreamError> {
+    match result {
+        Ok(_) | Err(StreamError::Unavailable(Unavailability::ResultLost)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+impl From<DiskQuotaReached> for StreamError {
+    fn from(reached: DiskQuotaReached) -> Self {
+        Self::Limit(reached.to_string())
+    }
+}
+
+/// A record to append to a stream.
+pub struct NewEntry<'a> {
+    pub writer: &'a Caller,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [(&'a [u8], Option<&'a [u8]>)],
+    pub id: WantedId,
+    /// The parts of a deduplication key. If a recently appended record has the same key, the new record is a duplicate
+    /// and gets the id of the earlier record.
+    pub once: Option<&'a [&'a [u8]]>,
+}
+
+/// Sends the stream requests of this node's clients to each stream's leader. Cheap to clone.
+#[derive(Clone)]
+pub struct StreamGateway(Arc<Inner>);
+
+struct Inner {
+    context: DeliveryContext,
+    /// Appends use the same links to the leaders as publishes to queues.
+    queues: QueueGateway,
+}
+
+impl StreamGateway {
+    pub(crate) fn new(context: DeliveryContext, queues: QueueGateway) -> Self {
+        Self(Arc::new(Inner { context, queues }))
+    }
+
+    pub(crate) fn context(&self) -> &DeliveryContext {
+        &self.0.context
+    }
+
+    /// Appends a record (XADD, JetStream publish). The future yields the record's position once it is committed.
+    ///
+    /// The record is queued before this method returns, so records keep the order of the calls. Dropping the future
+    /// does not cancel the append.
+    pub fn append(
+        &self,
+        stream: &Permit<Write, StreamHandle>,
+        entry: &NewEntry<'_>,
+    ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
+        self.context().check_disk_quota(stream.queue().topic)?;
+        self.append_without_quota(stream, entry, false)
+    }
+
+    /// Like [`Self::append`], for a caller that enforces the disk quota itself. See
+    /// [`Message::allows_duplicate`].
+    #[doc(hidden)]
+    pub fn append_without_quota(
+        &self,
+        stream: &Permit<Write, StreamHandle>,
+        entry: &NewEntry<'_>,
+        allows_duplicate: bool,
+    ) -> Result<BoxFuture<'static, Result<Position, StreamError>>, StreamError> {
+        self.context().image.borrow().require(Level::V4)?;
+        if !matches!(entry.id, WantedId::Next | WantedId::NextIf(_)) {
+            self.check_kind(stream, LogOperation::RedisSetId)?;
+        }
+        if matches!(entry.id, WantedId::NextIf(Condition { ttl: Some(_), .. })) {
+            self.context().image.borrow().require(Level::V5)?;
+        }
+        let has_header = |name: &[u8], value: &[u8]| entry.headers.iter().any(|it| it.0 == name && it.1 == Some(value));
+        if !is_deletion(entry.key.unwrap_or_default(), entry.value.unwrap_or_default(), has_header) {
+            self.check_disks(stream)?;
+        }
+        let queue = stream.queue().clone();
+
+        // JetStream, which appends with `NextIf`, rounds start times up to whole milliseconds. Record times are rounded
+        // up too, or a consumer would miss a record written just after its start time.
+        let time_ms = self.context().clock().stamp_ms() + i64::from(matches!(entry.id, WantedId::NextIf(_)));
+        let mut batch = marked(BatchBuilder::new(Compression::None));
+        batch.push_with_headers(time_ms, entry.key, entry.value, entry.headers);
+        let mut batch = batch.build().map_err(InvalidBatch::Format)?;
+        // AMQP consumers trust the `user_id` property, so an ordinary writer may not name another user in it.
+        if entry.headers.iter().any(|(name, _)| *name == PROPERTIES)
+            && let Some(user) = self.context().cluster().access().only_user_id(entry.writer)
+        {
+            let judged = Batch::take(&mut batch).and_then(|built| without_foreign_user_ids(&built, user));
+            batch = judged.map_err(InvalidBatch::Format)?.bytes().clone();
+        }
+        if queue.is_partition() {
+            batch = self.context().node_logs().check_batch(queue.partition_group, batch)?;
+        }
+
+        let options = PublishOptions { key: entry.once.map(digest), ..PublishOptions::default() };
+        // Below storage level 5, an append cannot carry a trim.
+        let id =
+            if self.context().image.borrow().require(Level::V5).is_ok() { entry.id } else { entry.id.without_trim() };
+        let message = Message { batch, options, unconfirmed: false, allows_duplicate };
+        let appended = self.0.queues.publish(queue, message, Some(id));
+        let gateway = self.clone();
+        let stream = StreamHandle::clone(stream);
+        Ok(Box::pin(async move {
+            match appended.await {
+                Ok(Some(position)) => Ok(position),
+                Ok(None) => Err(StreamError::unavailable("the record is stored, but its id is not known")),
+                Err(PublishError::NotFound) => Err(StreamError::Deleted),
+                Err(PublishError::Id(refusal)) => {
+                    Err(Box::pin(gateway.error_for(&stream, StreamRefusal::Id(refusal))).await)
+                }
+                Err(error @ PublishError::Rejected) => Err(StreamError::Limit(error.to_string())),
+                Err(PublishError::DiskQuota(reached)) => Err(StreamError::from(reached)),
+                Err(PublishError::Unavailable(why)) => Err(StreamError::unavailable(why)),
+            }
+        }))
+    }
+
+    /// Rejects an operation that this kind of log does not allow, according to the local metadata image.
+    pub fn check_kind(&self, stream: &StreamHandle, operation: LogOperation) -> Result<(), StreamError> {
+        Ok(self.context().image.borrow().check_kind(stream.queue(), operation)?)
+    }
+
+    /// Rejects a write if the stream's leader, or a majority of all nodes, has a disk alarm. The gateway checks first
+    /// because the leader's own rejection would look like an unknown outcome.
+    fn check_disks(&self, stream: &StreamHandle) -> Result<(), StreamError> {
+        let alarms = self.context().disk_alarms();
+        let are_most = alarms.len() * 2 > self.context().image.borrow().nodes.len();
+        let stops = |node: &&NodeId| are_most || self.context().router.leader(stream.group()).node == Some(**node);
+        match alarms.iter().find(stops) {
+            Some(node) => Err(StreamError::Limit(format!(
+                "the disk of node {} is nearly full: trim streams, or add space",
+                node.0
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub async fn describe(&self, stream: &Permit<Describe, StreamHandle>) -> Result<StreamView, StreamError> {
+        match self.call(stream, Call::Describe).await?.0 {
+            Outcome::Stream(view) => Ok(view),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub async fn usage(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Usage, StreamError> {
+        match self.call(stream, Call::Usage).await?.0 {
+            Outcome::Usage(usage) => Ok(usage.0),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Like `usage`, but may omit `keys` and `first_ms`. From storage level 6 on, the leader reads no records.
+    pub async fn totals(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Usage, StreamError> {
+        let call = if self.context().image().require(Level::V6).is_ok() { Call::Totals } else { Call::Usage };
+        match self.call(stream, call).await?.0 {
+            Outcome::Usage(usage) => Ok(usage.0),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns one page of the records in `span` whose subject matches `pattern`. The page is empty only if no record
+    /// matches, and may hold more than `span.count` records.
+    pub async fn search(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        mut span: ReadRange,
+        pattern: &str,
+    ) -> Result<Page, StreamError> {
+        loop {
+            let page = self.search_once(stream, span, pattern).await?;
+            if !page.entries.is_empty() || page.left == 0 {
+                return Ok(page);
+            }
+            span = ReadRange { count: span.count.saturating_mul(16).min(PAGE_MAX), ..span.within(&page.rest) };
+        }
+    }
+
+    /// Sends a single search request. The leader limits its work per request, so the page may be empty although the
+    /// rest of `span` has matches.
+    #[doc(hidden)]
+    pub async fn search_once(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        span: ReadRange,
+        pattern: &str,
+    ) -> Result<Page, StreamError> {
+        let call = if span.confirmed && self.context().image.borrow().require(Level::V6).is_ok() {
+            let witness = self.context().router.local(stream.group()).and_then(|local| Witness::of(local.raft()));
+            Call::WitnessedSearch(span, pattern.to_owned(), witness)
+        } else {
+            Call::Search(span, pattern.to_owned())
+        };
+        Ok(self.page(stream, call).await?.cut(usize::MAX, span.backwards))
+    }
+
+    /// Counts the records of each subject that matches one of `patterns`, in a prefix of `span`. The caller continues
+    /// with the `rest` of the result.
+    #[doc(hidden)]
+    pub async fn count_subjects(
+        &self,
+        stream: &Permit<Read, StreamHandle>,
+        patterns: &[String],
+        span: Range<i64>,
+    ) -> Result<SubjectCounts, StreamError> {
+        if self.context().image().require(Level::V5).is_ok() {
+            return match self.call(stream, Call::Subjects { patterns: patterns.to_vec(), span }).await?.0 {
+                Outcome::Subjects(counts) => Ok(counts.0),
+                other => Err(unexpected(&other)),
+            };
+        }
+
+        // At storage level 4 the leader may not know `Call::Subjects`, so the gateway reads and counts the records.
+        let searched = if let [only] = patterns { only } else { subject::REST };
+        let page = self.search(stream, ReadRange::tail(RangeBound::START, PAGE_MAX).within(&span), searched).await?;
+        let mut counts = SubjectCounts::default();
+        for entry in &page.entries {
+            let name = entry.subject(stream.name());
+            if patterns.iter().any(|pattern| subject::matches(pattern, &name)) {
+                let found = SubjectCount { count: 1, last: entry.position.offset };
+                counts.subjects.entry(name.into_owned()).or_default().merge(found);
+            }
+        }
+        if page.left > 0 {
+            counts.rest = page.rest;
+        }
+        Ok(counts)
+    }
+
+    /// Reads one page of up to `span.count` records (XRANGE, XREAD). Unless that count is 0, the page is empty only if
+    /// `span` has no records.
+    pub async fn read(&self, stream: &Permit<Read, StreamHandle>, mut span: ReadRange) -> Result<Page, StreamError> {
+        let count = span.count;
+        let mut page = self.page(stream, Call::Read(span)).await?;
+        // The first request fixes the end of the range. Keep its watermark, so that a record appended during the
+        // following requests still ends the caller's next wait.
+        let seen = page.seen;
+        while page.entries.is_empty() && page.left > 0 && count > 0 {
+            // Compaction or a transaction has left a gap in the offsets. The gap may be wide, so request full pages.
+            span = ReadRange { count: PAGE_MAX, ..span.within(&page.rest) };
+            page = self.page(stream, Call::Read(span)).await?;
+        }
+        Ok(Page { seen, ..page }.cut(count, span.backwards))
+    }
+
+    /// Reads the records for a prefix of `wanted` that ascends and fits into one page. Returns an element for each
+    /// position in that prefix, at least one; `None` means that the record no longer exists.
+    pub async fn fetch(
+        &self,
+        cursor: &Permit<Read, NamedCursor>,
+        wanted: &[Position],
+    ) -> Result<Vec<Option<StreamEntry>>, StreamError> {
+        let ascending = wanted.chunk_by(|a, b| a.offset < b.offset).next().unwrap_or_default();
+        let offsets: Vec<i64> = ascending.iter().take(PAGE_MAX).map(|position| position.offset).collect();
+        let page = self.page(&cursor.stream, Call::Fetch(offsets.clone())).await?;
+
+        let mut entries = page.entries.into_iter().peekable();
+        let read = offsets.into_iter().take_while(|offset| *offset < page.rest.start);
+        Ok(read.map(|offset| entries.next_if(|entry| entry.position.offset == offset)).collect())
+    }
+
+    /// Waits until the log has grown past `seen`, the watermark of an earlier read (XREAD BLOCK). The wait survives
+    /// elections, writes nothing to the log, and is cancel safe.
+    pub async fn wait(&self, stream: &Permit<Read, StreamHandle>, seen: ReadWatermark) -> Result<(), StreamError> {
+        self.wait_for(stream, Call::Wait { cursor: None, seen }).await
+    }
+
+    /// Repeats the long poll `call` until the leader reports a wake-up or a definite error occurs.
+    #[doc(hidden)]
+    pub async fn wait_for(&self, stream: &StreamHandle, call: Call) -> Result<(), StreamError> {
+        loop {
+            match self.call(stream, call.clone()).await {
+                Ok((Outcome::Woken(false), _)) | Err(StreamError::Unavailable(_)) => {}
+                woken => return woken.map(drop),
+            }
+        }
+    }
+
+    /// Deletes the oldest records (XTRIM), even if cursors have not read them. Returns the number deleted.
+    pub async fn trim(&self, stream: &Permit<Delete, StreamHandle>, trim: TrimRequest) -> Result<u64, StreamError> {
+        self.check_kind(stream, LogOperation::RedisTrim)?;
+        self.erase_oldest(stream, trim).await
+    }
+
+    /// Trims like `trim`, for a caller that has already checked that this kind of log allows the deletion.
+    pub async fn erase_oldest(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        trim: TrimRequest,
+    ) -> Result<u64, StreamError> {
+        self.change(stream, Call::Trim(trim)).await
+    }
+
+    /// Removes records by id (XDEL), and returns how many existed. Kafka clients can still see the records until the
+    /// log start passes them.
+    pub async fn remove(&self, stream: &Permit<Delete, StreamHandle>, ids: &[Id]) -> Result<u64, StreamError> {
+        self.check_kind(stream, LogOperation::RedisTrim)?;
+        let mut removed = 0;
+        for some in ids.chunks(LOOKUPS_MAX) {
+            removed += self.change(stream, Call::Remove(some.to_vec())).await?;
+        }
+        Ok(removed)
+    }
+
+    /// Removes up to one page of records by position, and returns how many existed. The caller must have read the
+    /// records, and checked that this kind of log allows their removal.
+    #[doc(hidden)]
+    pub async fn erase(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        records: Vec<Position>,
+    ) -> Result<u64, StreamError> {
+        self.change(stream, Call::Erase(records)).await
+    }
+
+    /// Sets the stream's last id and its counters (XSETID).
+    pub async fn set_last(
+        &self,
+        stream: &Permit<Write, StreamHandle>,
+        last: StreamCounters,
+    ) -> Result<(), StreamError> {
+        self.check_kind(stream, LogOperation::RedisSetId)?;
+        self.change(stream, Call::SetLast(last)).await.map(drop)
+    }
+
+    /// Performs one step of restoring a stream from a backup. `step` is an encoded `LoadStep`.
+    pub async fn load(&self, stream: &Permit<Write, StreamHandle>, step: Bytes) -> Result<(), StreamError> {
+        self.context().image.borrow().require(Level::V5)?;
+        self.check_disks(stream)?;
+        self.context().check_disk_quota(stream.queue().topic)?;
+        self.request(stream, Request::Load, vec![step]).await.map(drop)
+    }
+
+    async fn page(&self, stream: &StreamHandle, call: Call) -> Result<Page, StreamError> {
+        match self.call(stream, call).await? {
+            (Outcome::Page(packed), parts) => Ok(Page::unpack(packed, &parts)),
+            (other, _) => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sends a request that changes the log, and returns the number of items changed.
+    pub(crate) async fn change(&self, stream: &StreamHandle, call: Call) -> Result<u64, StreamError> {
+        match self.call(stream, call).await?.0 {
+            Outcome::Changed(count) => Ok(count),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sends `call` to the stream's leader, with retries. Returns the outcome and the binary parts of the response,
+    /// such as record batches.
+    pub(crate) fn call(
+        &self,
+        stream: &StreamHandle,
+        call: Call,
+    ) -> impl Future<Output = Result<(Outcome, Vec<Bytes>), StreamError>> {
+        self.request(stream, Request::Stream(call), Vec::new())
+    }
+
+    /// Sends `request` to the current leader until a leader responds or `LEADER_TIMEOUT` passes.
+    async fn request(
+        &self,
+        stream: &StreamHandle,
+        request: Request,
+        parts: Vec<Bytes>,
+    ) -> Result<(Outcome, Vec<Bytes>), StreamError> {
+        self.context().image.borrow().require(Level::V4)?;
+        if matches!(&request, Request::Stream(call) if call.has_long_name()) {
+            return Err(StreamRefusal::LongName.into());
+        }
+
+        let until = Instant::now() + LEADER_TIMEOUT;
+        let mut pauses = BACKOFF;
+        let mut may_have_run = false;
+        while Instant::now() < until {
+            if let Some(leader) = self.context().router.leader(stream.group()).node {
+                let response = self.context().send_to_leader(leader, stream.group(), request.clone(), parts.clone());
+                // A large response may take long on a slow link, where a retry would only queue another copy behind it.
+                let deadline = until.max(Instant::now() + ATTEMPT_TIMEOUT);
+                match self.context().peers.await_queue_response(leader, deadline, response).await {
+                    Some(Ok((Response::NotHere, _)) | Err(Failure::Unreachable(_))) => {}
+                    Some(Ok((Response::Stream(result), parts))) if result != Err(CallError::Retry) => {
+                        if may_have_run && !request.repeat().believes(result.as_ref().ok()) {
+                            return Err(StreamError::Unavailable(Unavailability::ResultLost));
+                        }
+                        return match result {
+                            Ok(outcome) => Ok((outcome, parts)),
+                            Err(error) => Err(Box::pin(self.rejection(stream, &request, error)).await),
+                        };
+                    }
+                    _ if request.repeat() == Repeat::Never => {
+                        return Err(StreamError::Unavailable(Unavailability::ResultLost));
+                    }
+                    _ => may_have_run = true,
+                }
+            }
+            if self.context().is_deleted(stream.queue()) {
+                return Err(StreamError::Deleted);
+            }
+            sleep(pauses.take()).await;
+        }
+
+        // A deleted stream has no leader either, and the local metadata image may not show the deletion yet.
+        match self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await {
+            true => Err(StreamError::Deleted),
+            false => {
+                Err(StreamError::unavailable(format!("no leader was available for {} s", LEADER_TIMEOUT.as_secs())))
+            }
+        }
+    }
+
+    async fn rejection(&self, stream: &StreamHandle, request: &Request, error: CallError) -> StreamError {
+        match error {
+            // The leader rejects a Redis group command on a cursor with leases with `Exists`. The check of the log's
+            // kind gives the client a more helpful error.
+            CallError::Refused(refusal @ StreamRefusal::Exists)
+                if matches!(request, Request::Stream(Call::Cursor(..))) =>
+            {
+                self.check_kind(stream, LogOperation::RedisUseConsumer).err().unwrap_or(refusal.into())
+            }
+            CallError::Refused(refusal) => self.error_for(stream, refusal).await,
+            CallError::NotPulled(why) => why.into(),
+            CallError::CursorsMax(_) => StreamError::Limit(error.to_string()),
+            CallError::Retry => StreamError::unavailable(error),
+        }
+    }
+}
+
+pub(crate) fn unexpected(outcome: &Outcome) -> StreamError {
+    StreamError::unavailable(format!("unexpected response {outcome:?}"))
+}

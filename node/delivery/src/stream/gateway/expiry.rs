@@ -1,0 +1,70 @@
+//! Reads and changes the TTL of a whole Redis stream from the gateway (TTL, EXPIRE, PERSIST).
+//!
+//! Invariant: a renewal names the generation of the deadline that its caller has read, so a delayed or retried renewal
+//! never replaces a newer deadline.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::topology::{LogOperation, Queue};
+use model::level::Level;
+use model::stream::{Expiring, IdRefusal, Renewal, StreamRefusal, UnmetCondition};
+use node_base::rpc::streams::{Call, Outcome};
+use node_cluster::access::{Delete, Describe, Permit};
+use tokio::time::timeout;
+
+use super::{StreamError, StreamGateway, unexpected};
+use crate::queue::gateway::METADATA_TIMEOUT;
+use crate::{Lifetime, StreamHandle};
+
+/// How long a report for operators waits for the leader to return a stream's TTL.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl StreamGateway {
+    /// Returns how long the stream has left to live. A log that cannot have a TTL lives forever, and an expired stream
+    /// fails with `StreamError::Deleted`.
+    pub async fn stream_lifetime(&self, stream: &Permit<Describe, StreamHandle>) -> Result<Lifetime, StreamError> {
+        if self.check_expirable(stream).is_err() {
+            return Ok(Lifetime::default());
+        }
+        match self.call(stream, Call::Lifetime(Expiring::Log)).await?.0 {
+            Outcome::Lifetime(lifetime) => lifetime.0.ok_or(StreamError::Deleted),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns a stream's remaining TTL in milliseconds, for reports. Returns `None` if the stream has no TTL, or if
+    /// the request fails or exceeds `REPORT_TIMEOUT`.
+    pub async fn ttl_of(&self, queue: &Queue) -> Option<i64> {
+        let stream = Permit::node(StreamHandle::from_queue(Arc::new(queue.clone())));
+        timeout(REPORT_TIMEOUT, self.stream_lifetime(&stream)).await.ok()?.ok()?.left_ms
+    }
+
+    /// Sets the stream's TTL, or removes the TTL if `ttl_ms` is `None`. Returns false and changes nothing if the
+    /// deadline has changed since `seen` was read; the caller should then read the lifetime again.
+    pub async fn renew_stream(
+        &self,
+        stream: &Permit<Delete, StreamHandle>,
+        seen: Lifetime,
+        ttl_ms: Option<i64>,
+    ) -> Result<bool, StreamError> {
+        self.check_expirable(stream)?;
+        let renewal = Renewal { of: Expiring::Log, seen: seen.generation, token: rand::random(), ttl_ms };
+        Ok(self.change(stream, Call::Renew(renewal)).await? > 0)
+    }
+
+    /// Checks that the kind of log and the cluster's storage level allow a TTL on this stream.
+    pub fn check_expirable(&self, stream: &StreamHandle) -> Result<(), StreamError> {
+        self.check_kind(stream, LogOperation::RedisExpire)?;
+        Ok(self.context().image.borrow().require(Level::V5)?)
+    }
+
+    /// Converts a leader's rejection into an error. An expired stream is reported as deleted, after waiting for the
+    /// deletion to reach the local metadata image, so that the client can reuse the name at once.
+    pub(super) async fn error_for(&self, stream: &StreamHandle, refusal: StreamRefusal) -> StreamError {
+        if refusal != StreamRefusal::Id(IdRefusal::Unmet(UnmetCondition::Expired)) {
+            return refusal.into();
+        }
+        self.context().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;
+        StreamError::Deleted
+    }
+}

@@ -1,0 +1,207 @@
+//! Pushes the records of a stream to an AMQP consumer, which has no cursor. The consumer's position exists only in the
+//! gateway's memory, and an acknowledgement only returns credit. A subscription buffers at most one page in addition to
+//! the consumer's event channel.
+//!
+//! Invariant: the consumer receives each retained offset once and in order, even across leader changes.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::controller::topology::Queue;
+use node_cluster::access::{Permit, Read};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use wire::compression::Compression;
+use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader, Header, Record};
+
+use super::gateway::StreamGateway;
+use crate::queue::gateway::{REQUEST_TIMEOUT, timeout_error};
+use crate::types::Credit;
+use crate::{
+    ConsumeError, Delivered, Events, Page, QueueEvent, RangeBound, ReadRange, ReadWatermark, StreamEntry, StreamError,
+    StreamHandle, Subscription,
+};
+
+/// The number of records that a subscription requests per read, unless its credit limit is higher.
+const READ_AHEAD: u32 = 256;
+/// The largest record that is copied into a batch of its own. A larger record is delivered in its original batch,
+/// because decompressed copies could exhaust memory.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, Debug)]
+pub struct StreamSubscriptionSpec {
+    /// The maximum number of unacknowledged messages that the consumer may hold (its prefetch count).
+    pub credit: u32,
+    pub start: SubscriptionStart,
+    pub filter: Option<HeaderFilter>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubscriptionStart {
+    /// Starts at this offset. If the log has not reached the offset yet, the subscription waits for it.
+    Offset(i64),
+    /// Starts at the first record at or after this Unix time in milliseconds, or at the log end if there is none.
+    TimeMs(i64),
+    LastBatch,
+    End,
+}
+
+/// Selects the records whose header `name` has one of `values`.
+#[derive(Clone, Debug)]
+pub struct HeaderFilter {
+    pub name: &'static str,
+    pub values: Vec<Bytes>,
+    /// Whether records that have no value for the header are selected too.
+    pub passes_absent: bool,
+}
+
+impl HeaderFilter {
+    fn passes(&self, record: &Record) -> bool {
+        let header = record.headers.clone().find(|header| header.key == self.name.as_bytes());
+        header.and_then(|header| header.value).map_or(self.passes_absent, |value| self.values.contains(&value))
+    }
+}
+
+struct StreamSubscription {
+    gateway: StreamGateway,
+    stream: Permit<Read, StreamHandle>,
+    filter: Option<HeaderFilter>,
+    /// The offset at which the next read begins.
+    next: i64,
+    sent: u64,
+    credit: watch::Receiver<Credit>,
+    events: Events,
+}
+
+impl StreamGateway {
+    /// Subscribes a consumer to a stream, and delivers the records through `events`. The start offset is fixed before
+    /// this method returns, so the consumer misses no record that is appended afterward. Deleting the stream cancels
+    /// the subscription.
+    pub async fn subscribe(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        spec: StreamSubscriptionSpec,
+        events: Events,
+    ) -> Result<Subscription, ConsumeError> {
+        let stream = StreamHandle::permit_of(queue.clone());
+        let next = match spec.start {
+            SubscriptionStart::Offset(offset) => offset.max(0),
+            SubscriptionStart::TimeMs(time) => {
+                self.read_confirmed(queue, ReadRange::tail(RangeBound::TimeMs(time), 0)).await?.rest.start
+            }
+            SubscriptionStart::End => self.read_confirmed(queue, ReadRange::tail(RangeBound::END, 0)).await?.rest.start,
+            SubscriptionStart::LastBatch => {
+                let page = self
+                    .read_confirmed(queue, ReadRange { backwards: true, ..ReadRange::tail(RangeBound::START, 1) })
+                    .await?;
+                let header = page.entries.first().and_then(|last| BatchHeader::parse(&last.batch).ok());
+                header.map_or(page.seen.next, |header| header.base_offset)
+            }
+        };
+
+        let (grant, credit) = watch::channel(Credit { limit: spec.credit, settled: 0, is_retired: false });
+        let subscription =
+            StreamSubscription { gateway: self.clone(), stream, filter: spec.filter, next, sent: 0, credit, events };
+        self.context().work("stream reader", subscription.run());
+        Ok(Subscription::of_stream(Arc::clone(queue), grant))
+    }
+
+    /// Reads one page from a leader that has confirmed its leadership with a quorum. Fails after `REQUEST_TIMEOUT`,
+    /// like other requests of a queue's client.
+    pub async fn read_confirmed(
+        &self,
+        queue: &Permit<Read, Arc<Queue>>,
+        span: ReadRange,
+    ) -> Result<Page, ConsumeError> {
+        let stream = StreamHandle::permit_of(queue.clone());
+        let read = timeout(REQUEST_TIMEOUT, self.read(&stream, ReadRange { confirmed: true, ..span })).await;
+        read.map_err(|_elapsed| timeout_error())?.map_err(|error| match error {
+            StreamError::Deleted => ConsumeError::NotFound,
+            other => ConsumeError::Unavailable(other.to_string()),
+        })
+    }
+}
+
+impl StreamSubscription {
+    async fn run(mut self) {
+        let context = self.gateway.context().clone();
+        let queue = self.stream.queue().clone();
+        let mut credit = self.credit.clone();
+        let ended = tokio::select! {
+            biased;
+            () = async { drop(credit.wait_for(|credit| credit.is_retired).await) } => Ok(()),
+            // A topic that existed before its stream stays readable when the stream is deleted, so reads alone would
+            // not notice the deletion.
+            true = context.deleted(&queue) => Err(StreamError::Deleted),
+            ended = self.deliver() => ended,
+        };
+
+        if let Err(error) = ended {
+            let _gone = self.events.send(QueueEvent::Cancelled(error.to_string())).await;
+        }
+    }
+
+    /// Reads and sends records until the consumer is gone (`Ok`) or a read fails permanently.
+    async fn deliver(&mut self) -> Result<(), StreamError> {
+        loop {
+            let count = self.credit.borrow().limit.max(READ_AHEAD) as usize;
+            let span = ReadRange::tail(RangeBound::Offset(self.next), count);
+            let Page { entries, rest, seen, .. } = match self.gateway.read(&self.stream, span).await {
+                Err(StreamError::Unavailable(_)) => continue,
+                page => page?,
+            };
+
+            // A leader whose log ends before `next` reads from its own end, so skip earlier records and never move
+            // `next` backward.
+            let messages = entries.into_iter().filter(|entry| self.wants(entry)).map(delivered).collect();
+            self.next = self.next.max(rest.start);
+            if self.send(messages).await.is_none() {
+                return Ok(());
+            }
+
+            if rest.is_empty() {
+                self.gateway.wait(&self.stream, ReadWatermark { next: self.next, ..seen }).await?;
+            } else {
+                // A filter may reject many cached pages in a row, in which case nothing else in this loop yields.
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn wants(&self, entry: &StreamEntry) -> bool {
+        entry.position.offset >= self.next && self.filter.as_ref().is_none_or(|filter| filter.passes(&entry.record))
+    }
+
+    /// Sends the messages to the consumer, waiting for credit as needed. Returns `None` if the consumer is gone.
+    async fn send(&mut self, messages: Vec<Delivered>) -> Option<()> {
+        let mut waiting = messages.into_iter();
+        while waiting.len() > 0 {
+            let sent = self.sent;
+            let free = self.credit.wait_for(|credit| credit.free(sent) > 0).await.ok()?.free(sent);
+            let some: Vec<Delivered> = waiting.by_ref().take(free).collect();
+            self.sent += some.len() as u64;
+            self.events.send(QueueEvent::Delivered(some)).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+fn delivered(entry: StreamEntry) -> Delivered {
+    let is_shared = BatchHeader::parse(&entry.batch).is_ok_and(|header| header.record_count > 1);
+    let own = if is_shared { own_batch(&entry.record) } else { None };
+    Delivered { offset: entry.position.offset, failures: 0, redelivered: false, record: own.unwrap_or(entry.batch) }
+}
+
+/// Copies a small record into a batch of its own. Returns `None` if the record is too large or cannot be encoded. The
+/// protocol decodes the batch of every delivery, which is slow for a batch with thousands of records.
+fn own_batch(record: &Record) -> Option<Bytes> {
+    let Record { offset, timestamp_ms, key, value, headers } = record;
+    if key.iter().chain(value).map(Bytes::len).sum::<usize>() + headers.bytes() > COPIED_BYTES_MAX {
+        return None;
+    }
+
+    let headers: Vec<Header> = headers.clone().collect();
+    let headers: Vec<_> = headers.iter().map(|header| (&*header.key, header.value.as_deref())).collect();
+    let mut batch = BatchBuilder::new(Compression::None);
+    batch.push_with_headers(*timestamp_ms, key.as_deref(), value.as_deref(), &headers);
+    Some(Batch::take(&mut batch.build().ok()?).ok()?.placed(*offset, -1))
+}

@@ -1,0 +1,294 @@
+//! Finds out which logs can be copied, and creates the logs and partitions that one side lacks.
+//! Invariants: a log is identified by its id on both sides, and its deletion is never copied. A log outside the
+//! migration is changed only if it is empty and becomes a mirror.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result, ensure};
+use futures::{StreamExt, stream};
+use model::mirror::MirrorRefusal;
+use node_delivery::mirrors::MirrorStep;
+use node_services::migrations::{JoiningTopic, MigratedTopic, MigrationAction, PartitionStep};
+use node_tools::output;
+
+use crate::args::is_selected;
+use crate::ledger::{Ledger, Stage, Topics};
+use crate::notes::{self, LogEntry, StopCause};
+use crate::source::{Bounds, Log, Partition, Side, Source};
+
+const CONCURRENT_DEFINITIONS: usize = 8;
+/// A log that began in Flotilla joins the migration, is created at the source, and then gets its identity.
+const RECONCILE_STEPS_MAX: usize = 3;
+const OFFLINE: &str = "the log is offline";
+const WAIT: &str = "`flotilla migrate run` adds the missing partitions";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedLog {
+    pub log: Log,
+    pub entry: LogEntry,
+    pub state: MigratedTopic,
+}
+
+impl PlannedLog {
+    pub fn step(&self, partition: &Partition, step: MirrorStep) -> PartitionStep {
+        PartitionStep { topic: self.entry.topic.clone(), partition: partition.index, step }
+    }
+
+    pub fn is_copied_from(&self, side: Side) -> bool {
+        match self.state.side {
+            Stage::Source => side == Side::Source,
+            Stage::Flotilla | Stage::Returning => side == Side::Flotilla && self.state.copies_back,
+            Stage::Returned | Stage::Released => false,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    pub logs: BTreeMap<String, PlannedLog>,
+    /// Why each of the other logs cannot be copied.
+    pub stopped: BTreeMap<String, String>,
+    /// The stopped logs that may have uncopied records, with the side of those records.
+    pub behind: BTreeMap<String, Side>,
+    /// The logs that should be in the migration and are not, with the side that has them.
+    pub unjoined: BTreeMap<String, Side>,
+}
+
+impl Plan {
+    pub fn partitions(&self, keep: impl Fn(&PlannedLog) -> bool) -> Vec<Partition> {
+        self.logs.values().filter(|planned| keep(planned)).flat_map(|planned| partitions(&planned.log)).collect()
+    }
+
+    /// Keeps only `logs`, and fails if one of them has stopped.
+    pub fn narrowed(mut self, logs: &BTreeSet<String>) -> Result<Self> {
+        if let Some((log, reason)) = self.stopped.iter().find(|(log, _)| logs.contains(*log)) {
+            anyhow::bail!("the copy of {log} has stopped: {reason}");
+        }
+        self.logs.retain(|log, _| logs.contains(log));
+        Ok(Self { logs: self.logs, ..Self::default() })
+    }
+}
+
+fn partitions(log: &Log) -> impl Iterator<Item = Partition> {
+    (0..log.partitions).map(|index| Partition { log: log.name.clone(), index })
+}
+
+/// Fails unless the bounds of every partition are known.
+pub async fn all_bounds(source: &impl Source, side: Side, partitions: &[Partition]) -> Result<Vec<Bounds>> {
+    let mut found = source.bounds(side, partitions).await;
+    let bounds = partitions.iter().map(|partition| {
+        let unknown = || format!("{} does not report the end of {partition}", side.in_words());
+        found.remove(partition).with_context(unknown)?.with_context(unknown)
+    });
+    bounds.collect()
+}
+
+/// Why the copy of a log has ended for good, if Flotilla no longer has the topic that joined the migration.
+pub fn loss(topics: &Topics, log: &str, entry: &LogEntry, state: &MigratedTopic) -> Option<String> {
+    let loss = topics.loss(&entry.topic, state.id)?;
+    Some(format!(
+        "{loss}, and the source's log stays as it is. To copy that again, delete any new log of this name in Flotilla, \
+         roll back its groups, and run `flotilla migrate abort --topic {log}`"
+    ))
+}
+
+/// The logs of both sides at one time.
+pub struct Survey<'a, S> {
+    source: &'a S,
+    ledger: &'a Ledger,
+    entries: BTreeMap<String, LogEntry>,
+    at_source: BTreeMap<String, Log>,
+    in_flotilla: BTreeMap<String, Log>,
+    topics: Topics,
+}
+
+impl<'a, S: Source> Survey<'a, S> {
+    pub async fn take(source: &'a S, ledger: &'a Ledger) -> Result<Self> {
+        let record = ledger.record();
+        let identity = source.identity().await?;
+        let expected = &record.source.identity;
+        ensure!(
+            identity == *expected,
+            "the source is the cluster '{identity}', but the migration is from '{expected}'"
+        );
+
+        let entries = notes::logs(&record);
+        let is_same_vhost = entries.iter().all(|(log, entry)| source.topic_name(log) == entry.topic);
+        ensure!(is_same_vhost, "the migration uses another virtual host: give each command the same --vhost");
+        // A log stays in the migration when a later `run` has other patterns.
+        let mut only = record.source.only.clone();
+        only.extend(entries.keys().filter(|log| !is_selected(&record.source.only, log)).cloned());
+        let by_name = |logs: Vec<Log>| logs.into_iter().map(|log| (log.name.clone(), log)).collect();
+        let at_source = by_name(source.logs(Side::Source, &only).await?);
+        let in_flotilla = by_name(source.logs(Side::Flotilla, &only).await?);
+        // An id never returns, so a topic that still has its id is the one that was just listed.
+        let topics = ledger.topics().await?;
+        Ok(Self { source, ledger, entries, at_source, in_flotilla, topics })
+    }
+
+    /// Treats a log that has stopped for the cause `ignored` as running.
+    pub fn plan(&self, ignored: Option<StopCause>) -> Plan {
+        let record = self.ledger.record();
+        let mut plan = Plan { unjoined: self.unjoined(), ..Plan::default() };
+        for (name, entry) in &self.entries {
+            let Some(state) = record.topics.get(&entry.topic) else { continue };
+            let stop = notes::stop(&record, name).filter(|stop| Some(stop.cause) != ignored);
+            let stop = loss(&self.topics, name, entry, state).or(stop.map(|stop| stop.reason));
+            let reason = match (stop, self.at_source.get(name), self.in_flotilla.get(name)) {
+                (Some(reason), ..) => reason,
+                (_, None, _) => "the source does not list the log".to_owned(),
+                (_, _, None) => "Flotilla does not list the log".to_owned(),
+                (_, Some(log), Some(ours)) if log.partitions.min(ours.partitions) == 0 => OFFLINE.to_owned(),
+                (_, Some(log), _) if entry.identity.as_ref() != Some(&log.identity) => {
+                    format!("the source's log was created again. {}", StopCause::Mismatch.remedy(name))
+                }
+                (_, Some(log), Some(ours)) if log.partitions != ours.partitions && must_be_equal(state, log, ours) => {
+                    let remedy =
+                        if state.side == Stage::Source { StopCause::Mismatch.remedy(name) } else { WAIT.into() };
+                    format!("{}. {remedy}", different_partitions(log, ours))
+                }
+                (_, Some(log), Some(ours)) => {
+                    let log = Log { partitions: log.partitions.min(ours.partitions), ..log.clone() };
+                    plan.logs.insert(name.clone(), PlannedLog { log, entry: entry.clone(), state: state.clone() });
+                    continue;
+                }
+            };
+            plan.stopped.insert(name.clone(), reason);
+            if state.side == Stage::Source && self.at_source.contains_key(name) {
+                plan.behind.insert(name.clone(), Side::Source);
+            } else if state.copies_back && state.side != Stage::Returned && self.in_flotilla.contains_key(name) {
+                plan.behind.insert(name.clone(), Side::Flotilla);
+            }
+        }
+        plan
+    }
+
+    /// The selected logs of the source, and those that have appeared in Flotilla since the first cutover.
+    fn unjoined(&self) -> BTreeMap<String, Side> {
+        let earlier: Option<BTreeSet<String>> = self.ledger.note(notes::EARLIER_LOGS);
+        let has_way_back = self.ledger.record().topics.values().any(|it| it.side == Stage::Flotilla && it.copies_back);
+        let is_new = |name: &&String| has_way_back && earlier.as_ref().is_some_and(|logs| !logs.contains(*name));
+        let ours = self.in_flotilla.keys().filter(is_new).map(|name| (name.clone(), Side::Flotilla));
+        let logs = ours.chain(self.at_source.keys().map(|name| (name.clone(), Side::Source)));
+        logs.filter(|(name, _)| !self.entries.contains_key(name)).collect()
+    }
+
+    /// Creates what is missing of the logs that `keep` accepts, and returns the plan after that.
+    pub async fn reconcile(mut self, keep: impl Fn(&str) -> bool) -> Result<Plan> {
+        let mut failures = BTreeMap::new();
+        for _ in 0..RECONCILE_STEPS_MAX {
+            let names = self.unjoined().into_keys().chain(self.entries.keys().cloned());
+            let names: Vec<String> = names.filter(|name| keep(name) && !failures.contains_key(name)).collect();
+            let attempts = stream::iter(&names).map(|name| self.reconcile_log(name));
+            let outcomes: Vec<_> = attempts.buffered(CONCURRENT_DEFINITIONS).collect().await;
+            if outcomes.iter().all(|outcome| matches!(outcome, Ok(false))) {
+                break;
+            }
+            let errors = names.into_iter().zip(outcomes).filter_map(|(name, outcome)| Some((name, outcome.err()?)));
+            failures.extend(errors.map(|(name, error)| (name, format!("{error:#}"))));
+            self = Self::take(self.source, self.ledger).await?;
+        }
+
+        let mut plan = self.plan(None);
+        plan.logs.retain(|name, _| !failures.contains_key(name));
+        plan.stopped.extend(failures);
+        Ok(plan)
+    }
+
+    /// Returns whether anything has changed.
+    async fn reconcile_log(&self, name: &str) -> Result<bool> {
+        let Self { source, ledger, .. } = *self;
+        let original = self.at_source.get(name);
+        let ours = self.in_flotilla.get(name);
+        let is_offline = original.into_iter().chain(ours).any(|log| log.partitions == 0);
+        let Some(entry) = self.entries.get(name) else {
+            ensure!(!is_offline, OFFLINE);
+            match (original, ours) {
+                (Some(log), ours) => self.add_mirror(log, ours).await?,
+                (None, Some(ours)) => self.add(ours, Stage::Flotilla).await?,
+                (None, None) => return Ok(false),
+            }
+            return Ok(true);
+        };
+
+        let record = ledger.record();
+        let state = record.topics.get(&entry.topic).filter(|it| self.topics.loss(&entry.topic, it.id).is_none());
+        let (Some(state), Some(ours), false) = (state, ours, is_offline) else { return Ok(false) };
+        match original {
+            None if entry.identity.is_none() => source.create(ledger, Side::Source, ours).await?,
+            Some(log) if entry.identity.as_ref() != Some(&log.identity) => {
+                if entry.identity.is_none() {
+                    // The migration has created this log, unless a client was faster.
+                    // Release 0.4.0 began the copy back before it recorded the identity.
+                    let has_copies = partitions(log).any(|it| record.note(&notes::checkpoint_key(&it)).is_some());
+                    ensure!(
+                        log.partitions <= ours.partitions && (has_copies || self.is_unused(Side::Source, log).await?),
+                        "a client has created it on both sides: delete one, or run `cutover --no-rollback` for it"
+                    );
+                } else if !source.is_same_log(name).await? {
+                    return Ok(false);
+                }
+                let entry = LogEntry { identity: Some(log.identity.clone()), ..entry.clone() };
+                ledger.save(vec![notes::set(notes::entry_key(name), &entry)]).await?;
+            }
+            Some(log) if ours.partitions < log.partitions && state.side != Stage::Returned => {
+                source.grow(ledger, Side::Flotilla, log).await?;
+                ledger.act(MigrationAction::Align, Vec::new()).await?;
+            }
+            Some(log) if ours.partitions > log.partitions && state.copies_back => {
+                source.grow(ledger, Side::Source, ours).await?;
+                ledger.act(MigrationAction::Align, Vec::new()).await?;
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// `existing` is a log that a client has created in Flotilla before the migration did.
+    async fn add_mirror(&self, log: &Log, existing: Option<&Log>) -> Result<()> {
+        let Self { source, ledger, .. } = *self;
+        if let Some(ours) = existing {
+            ensure!(self.is_unused(Side::Flotilla, ours).await?, MirrorRefusal::Used);
+            let problem = different_partitions(log, ours);
+            ensure!(ours.partitions <= log.partitions, "{problem}: delete it in Flotilla, and `run` creates it again");
+            source.configure(ledger, Side::Flotilla, log).await?;
+            if ours.partitions < log.partitions {
+                source.grow(ledger, Side::Flotilla, log).await?;
+            }
+        } else {
+            source.create(ledger, Side::Flotilla, log).await?;
+        }
+        self.add(log, Stage::Source).await
+    }
+
+    async fn is_unused(&self, side: Side, log: &Log) -> Result<bool> {
+        let bounds = all_bounds(self.source, side, &Vec::from_iter(partitions(log))).await?;
+        Ok(bounds.iter().all(|bounds| bounds.end == 0))
+    }
+
+    async fn add(&self, log: &Log, side: Stage) -> Result<()> {
+        let mut entry = LogEntry { topic: self.source.topic_name(&log.name), identity: None, starts: Vec::new() };
+        if side == Stage::Source {
+            let bounds = all_bounds(self.source, Side::Source, &Vec::from_iter(partitions(log))).await?;
+            entry.starts = bounds.iter().map(|bounds| bounds.start).collect();
+            entry.identity = Some(log.identity.clone());
+        }
+        let note = notes::set(notes::entry_key(&log.name), &entry);
+        let joining = JoiningTopic { name: entry.topic, side };
+        self.ledger.act(MigrationAction::Add(vec![joining]), vec![note]).await.map(drop)
+    }
+}
+
+/// With different numbers of partitions, a key would change its partition when the log changes sides.
+fn must_be_equal(state: &MigratedTopic, at_source: &Log, ours: &Log) -> bool {
+    if ours.partitions < at_source.partitions {
+        state.side != Stage::Returned
+    } else {
+        state.side == Stage::Source || state.copies_back
+    }
+}
+
+fn different_partitions(at_source: &Log, ours: &Log) -> String {
+    let partitions = output::counted(at_source.partitions.unsigned_abs().into(), "partition");
+    format!("the log has {partitions} at the source, and {} in Flotilla", ours.partitions)
+}

@@ -1,0 +1,243 @@
+//! Migration from Redis. Reading a stream changes its groups, so nothing is mirrored: the cutover copies a stopped
+//! application's streams and strings with ordinary Redis commands, and the rollback copies them back in the same way.
+//!
+//! The cluster records the active side of each stream, and the id up to which the other side has its entries
+//! (`record`). That id distinguishes an entry that the active side has deleted from one that a forgotten producer has
+//! added to the other side. Neither side is made read-only, so `verify` and every later move look for such entries.
+
+mod assess;
+mod client;
+mod identify;
+mod late;
+mod patterns;
+mod primaries;
+mod read;
+mod record;
+mod replies;
+mod server;
+mod step;
+mod streams;
+mod strings;
+mod switch;
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use model::controller::topology::DEFAULT_VHOST;
+use node_services::migrations::{Migration, RunReport};
+use node_tools::{credentials, output};
+
+use self::client::Client;
+use self::record::{ATTEMPT, STREAM, STRINGS, StreamNote, StringsNote};
+use self::server::retry;
+use self::streams::StreamCopy;
+use self::switch::Switch;
+use crate::args::{Move, Run, Verb, is_selected};
+use crate::assess::Report;
+use crate::ledger::{self, Ledger, Topics};
+use crate::source::Side;
+use crate::{Context, notes, unknown_source, way_back};
+
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a command prints, by stream or pattern.
+type Results = BTreeMap<String, String>;
+
+pub async fn run(context: &Context, verb: &Verb) -> Result<ExitCode> {
+    ensure!(context.vhost == DEFAULT_VHOST, "Redis clients use only the virtual host '/': omit --vhost");
+    match verb {
+        Verb::Run(run) => Box::pin(register(context, run)).await,
+        Verb::Verify(logs) => Box::pin(verify(context, &logs.topics)).await,
+        Verb::Cutover(cutover) => Box::pin(switch(context, &cutover.set, Side::Flotilla, !cutover.no_rollback)).await,
+        Verb::Rollback(set) => Box::pin(switch(context, set, Side::Source, false)).await,
+        _ => bail!("this command does not use the source"),
+    }
+}
+
+pub async fn assess(context: &Context, run: &Run) -> Result<Report> {
+    assess::assess(&mut source(context), &context.source.url, &run.only).await
+}
+
+/// The active side of each stream and pattern that has ever moved. Empty for another kind of source.
+pub fn sides(migration: &Migration) -> Result<Vec<(String, Side)>> {
+    let streams = record::notes::<StreamNote>(migration, STREAM)?.into_iter().map(|(key, note)| (key, note.side));
+    let strings = record::notes::<StringsNote>(migration, STRINGS)?.into_iter();
+    Ok(streams.chain(strings.map(|(pattern, note)| (format!("strings {pattern}"), note.side))).collect())
+}
+
+/// The streams whose first cutover was interrupted.
+pub fn partial_copies(migration: &Migration) -> impl Iterator<Item = &str> {
+    let attempted = migration.notes.keys().filter_map(|key| key.strip_prefix(ATTEMPT));
+    attempted.filter(|key| migration.note(&format!("{STREAM}{key}")).is_none())
+}
+
+/// Why Flotilla no longer has a stream that has moved there.
+pub fn loss(migration: &Migration, topics: &Topics, key: &str) -> Option<&'static str> {
+    notes::get::<StreamNote>(migration, &format!("{STREAM}{key}"))?.loss(topics, key)
+}
+
+fn source(context: &Context) -> Client {
+    let mut client = Client::new(Side::Source, context.source.addresses.clone(), context.source.credentials.clone());
+    client.database.clone_from(&context.source.path);
+    client.rate = context.rate;
+    client
+}
+
+async fn target(context: &Context) -> Result<Client> {
+    Ok(Client::new(Side::Flotilla, context.target_addresses().await?, credentials::for_clients()))
+}
+
+/// Both sides, and the migration that has the data of this Redis.
+struct Sides {
+    redis: Client,
+    flotilla: Client,
+    known: Option<Migration>,
+    omitted: Option<String>,
+}
+
+impl Sides {
+    async fn connect(context: &Context, timeout: Duration) -> Result<Self> {
+        let mut redis = source(context);
+        let omitted = retry(timeout, async || Ok(redis.primaries().await?.omitted.clone())).await?;
+        omitted.iter().for_each(output::warn);
+        let mut flotilla = target(context).await?;
+        retry(timeout, async || flotilla.primaries().await.map(drop)).await?;
+
+        let evidence = async |record: &Migration| {
+            let ledger = Ledger::new(&context.admin, &record.name).await?;
+            let (mut redis, mut flotilla) = (source(context), target(context).await?);
+            retry(timeout, async || identify::gather(&mut redis, &mut flotilla, &ledger, record).await).await
+        };
+        let known = super::find(context, async |record| Ok(Box::pin(evidence(record)).await?.has_same_stream)).await?;
+        let url = &context.source.url;
+        if let Some(record) = known.as_ref().filter(|record| record.source.url != *url) {
+            let refusal = format!("the migration from {} cannot continue at {url}", record.source.url);
+            let is_whole = record.source.url.contains(',') && record.note(notes::OMITTED).is_none();
+            ensure!(omitted.is_none() || !is_whole, "{refusal}, which is only one primary: name several nodes");
+            if let Some(key) = Box::pin(evidence(record)).await?.other_stream {
+                bail!("{refusal}, where the stream {key} has other or older entries: check the address, or rename it");
+            }
+        }
+        if let Some(record) = &known {
+            retry(timeout, async || identify::warn_of_missing(&mut redis, record).await).await?;
+        }
+        Ok(Self { redis, flotilla, known, omitted })
+    }
+
+    async fn start(&self, context: &Context, run: Option<&Run>) -> Result<Ledger> {
+        let ledger = super::start(context, self.known.clone(), String::new(), run).await?;
+        let omitted = self.omitted.as_ref().map(|omitted| notes::set(notes::OMITTED, omitted));
+        ledger.save_changed(vec![omitted.unwrap_or_else(|| notes::unset(notes::OMITTED))]).await?;
+        Ok(ledger)
+    }
+
+    /// For a command that moves nothing, and so must not fence one that does.
+    async fn observe(&self, context: &Context) -> Result<Ledger> {
+        let name = &self.known.as_ref().with_context(|| unknown_source(context))?.name;
+        let ledger = Ledger::new(&context.admin, name).await?;
+        ledger.refresh().await?;
+        Ok(ledger)
+    }
+}
+
+/// The cluster's migrations from other Redis servers.
+async fn others(context: &Context, known: Option<&Migration>) -> Result<Vec<Migration>> {
+    let mut others = ledger::list(&context.admin).await?.migrations;
+    others.retain(|other| other.source.url.starts_with("redis") && known.is_none_or(|known| known.name != other.name));
+    Ok(others)
+}
+
+async fn register(context: &Context, run: &Run) -> Result<ExitCode> {
+    let mut sides = Sides::connect(context, Duration::ZERO).await?;
+    let keys = sides.redis.keys("*", "stream").await?;
+    if sides.known.is_none() {
+        for other in others(context, None).await? {
+            output::note(format!("This migration is separate from the one from {}.", other.source.url));
+        }
+    }
+    sides.start(context, Some(run)).await?;
+    let count = keys.iter().filter(|key| is_selected(&run.only, &String::from_utf8_lossy(key))).count();
+    output::note(format!(
+        "Found {}. Redis is copied at the cutover: stop an application, then run `flotilla migrate cutover`.",
+        output::counted(count as u64, "stream")
+    ));
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn switch(context: &Context, set: &Move, to: Side, checks_way_back: bool) -> Result<ExitCode> {
+    ensure!(set.groups.is_empty(), "a Redis stream moves with all its groups: omit --group");
+    ensure!(!set.topics.is_empty() || !set.strings.is_empty(), "name what moves with --stream or --strings");
+    let sides = Sides::connect(context, set.timeout).await?;
+    let others = others(context, sides.known.as_ref()).await?;
+    // A first cutover can register its source, unless that may be another source at a new address.
+    let has_same_database =
+        |other: &Migration| other.source.url.splitn(4, '/').nth(3).unwrap_or("") == context.source.path;
+    let may_register = to == Side::Flotilla && !others.iter().any(has_same_database);
+    ensure!(sides.known.is_some() || may_register, unknown_source(context));
+
+    let ledger = &if set.dry_run { sides.observe(context).await? } else { sides.start(context, None).await? };
+    let (origin, destination) = match to {
+        Side::Flotilla => (sides.redis, sides.flotilla),
+        Side::Source => (sides.flotilla, sides.redis),
+    };
+    let active = destination.name;
+    let switch = Switch { origin, destination, set, ledger, others };
+    if set.dry_run {
+        return super::late::print(&Box::pin(switch.find_late()).await?, to, context.format);
+    }
+    print(context, &Box::pin(switch.run(checks_way_back)).await?)?;
+    if to == Side::Source {
+        way_back::left_out(&ledger.record()).into_iter().for_each(output::warn);
+    }
+    output::note(format!("Start the application with the address of {active}."));
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn verify(context: &Context, patterns: &[String]) -> Result<ExitCode> {
+    let sides = Sides::connect(context, VERIFY_TIMEOUT).await?;
+    let ledger = &sides.observe(context).await?;
+    let migration = ledger.record();
+    let mut streams = record::notes::<StreamNote>(&migration, STREAM)?;
+    streams.retain(|key, _| is_selected(patterns, key));
+    ensure!(!streams.is_empty(), "there is nothing to verify: a Redis stream is copied at its cutover");
+
+    let Sides { mut redis, mut flotilla, .. } = sides;
+    let topics = ledger.topics().await?;
+    let mut results = Results::new();
+    let mut found = Vec::new();
+    for (key, note) in &streams {
+        let mut copy = match note.side {
+            Side::Source => StreamCopy { origin: &mut redis, destination: &mut flotilla, key, ledger },
+            Side::Flotilla => StreamCopy { origin: &mut flotilla, destination: &mut redis, key, ledger },
+        };
+        let result = retry(VERIFY_TIMEOUT, async || identify::verify(&mut copy, note, &topics).await).await;
+        if let Err(error) = &result {
+            found.push(format!("stream {key}: {error:#}"));
+        }
+        results.insert(format!("stream {key}"), result.unwrap_or_else(|error| format!("{error:#}")));
+    }
+    print(context, &results)?;
+
+    let mut report = report_without(&migration, &results);
+    report.problems.extend_from_slice(&found);
+    if report.problems != migration.report.problems {
+        ledger.report(Vec::new(), Some(report)).await?;
+    }
+    ensure!(found.is_empty(), "{} failed the verification", output::counted(found.len() as u64, "stream"));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The report that health shows, without the problems of the objects in `results`.
+fn report_without(migration: &Migration, results: &Results) -> RunReport {
+    let is_other = |problem: &&String| !results.keys().any(|name| problem.starts_with(&format!("{name}: ")));
+    let problems = migration.report.problems.iter().filter(is_other).cloned().collect();
+    RunReport { problems, ..RunReport::default() }
+}
+
+fn print(context: &Context, results: &Results) -> Result<()> {
+    output::print(context.format, results, |results| {
+        results.iter().map(|(name, result)| [name.as_str(), ": ", result, "\n"].concat()).collect()
+    })
+}

@@ -1,0 +1,172 @@
+//! The Redis key space: commands on strings, and commands such as DEL and EXPIRE that accept keys of any type.
+//!
+//! A key is a stream if the metadata image has a stream of that name. Otherwise the key may be a string, which is
+//! authorized like a topic of the same name. All strings are records in one hidden log that keeps one record per key
+//! (ADR 030). No protocol can find that log by name.
+//!
+//! # Flow
+//! `values.rs` sets and reads strings, `deadlines.rs` handles TTLs, and `listing.rs` lists and flushes strings. SET and
+//! SET NX are a single conditional append. Any other change of a key is a compare-and-swap: it reads the key from a
+//! leader that a quorum has confirmed, and then names the record that it has read (`delivery/stream/gateway/keyed.rs`).
+//! If another client changed the key in between, the change starts again.
+//!
+//! # Failover
+//! This module keeps no state, and the stream gateway resends requests to the new leader. A change starts again with a
+//! new read only if it has certainly not been applied, so it never takes effect twice. A command on a stream never
+//! waits for the log of strings, and thus does not depend on that log's leader.
+mod deadlines;
+mod listing;
+mod values;
+
+use futures::future::try_join_all;
+use model::controller::security::{Operation, Resource};
+use model::controller::topology::DEFAULT_VHOST;
+use node_cluster::access::{Access, Action, Caller, Describe, Forbidden, Permit, Write};
+use node_delivery::{FoundKey, StreamError, StreamGateway, StreamHandle};
+
+pub use self::deadlines::ExpireIf;
+pub use self::listing::KeyPage;
+pub use self::values::{NewString, SetOutcome, ValueTest};
+use crate::queues::{KeyError, Queues};
+
+/// How many times a change reads its key and loses the race with other clients before it fails with `Contended`.
+const ATTEMPTS_MAX: usize = 256;
+/// The maximum number of strings that one command deletes concurrently.
+const DELETED_AT_ONCE: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyType {
+    Stream,
+    String,
+}
+
+fn resource(key: &str) -> Resource<'_> {
+    Resource::topic(key).in_vhost(DEFAULT_VHOST)
+}
+
+/// Serves the Redis commands on strings, and those on keys of any type; cheap to clone.
+#[derive(Clone)]
+pub struct Keys {
+    access: Access,
+    queues: Queues,
+    streams: StreamGateway,
+}
+
+impl Keys {
+    pub fn new(queues: Queues, access: Access) -> Self {
+        let streams = queues.delivery().streams().clone();
+        Self { access, queues, streams }
+    }
+
+    /// Returns the type of each key that exists (TYPE, EXISTS). The order is unrelated to the order of `keys`.
+    pub async fn key_types(&self, caller: &Caller, keys: &[&str]) -> Result<Vec<KeyType>, KeyError> {
+        let mut types = Vec::new();
+        let mut others = Vec::new();
+        for key in keys {
+            match self.queues.stream_for(caller, Describe, key)? {
+                Some(_) => types.push(KeyType::Stream),
+                None => others.push(*key),
+            }
+        }
+        let strings = self.find_strings(&others, false).await?.iter().flatten().count();
+        types.resize(types.len() + strings, KeyType::String);
+        Ok(types)
+    }
+
+    /// Rejects a stream command with `WrongType` if none of its keys names a log and at least one is a string. Only
+    /// strings on which the caller has `right` count, so the error does not reveal other strings.
+    pub async fn refuse_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
+        if self.queues.strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
+            return Ok(());
+        }
+        keys.retain(|key| self.access.may(caller, right, &resource(key)));
+        let found = self.find_strings(&keys, false).await?;
+        if found.iter().any(Option::is_some) { Err(KeyError::WrongType) } else { Ok(()) }
+    }
+
+    /// Resolves and authorizes the key of a command that changes either a stream or a string (DEL, EXPIRE). Returns
+    /// `None` if the key is not a stream; in that case the right to write is accepted in place of `action`.
+    pub fn stream_to_change<A: Action>(
+        &self,
+        caller: &Caller,
+        action: A,
+        key: &str,
+    ) -> Result<Option<Permit<A, StreamHandle>>, KeyError> {
+        if self.is_log(key) {
+            return self.queues.stream_for(caller, action, key);
+        }
+
+        // In the authorization mode `Watch`, a caller with neither right is served, and the missing right is listed.
+        // That right should be `write` if the key may be a string.
+        let has = |operation| self.access.has_rights(caller, operation, &resource(key));
+        let may_write = self.access.may(caller, Operation::Write, &resource(key));
+        if may_write && (has(Operation::Write) || (self.queues.strings_log().is_some() && !has(A::OPERATION))) {
+            self.authorize_key(caller, Write, key)?;
+            return Ok(None);
+        }
+        self.queues.stream_for(caller, action, key)
+    }
+
+    /// Deletes the strings among `keys` (DEL), and returns how many were deleted. The keys must have passed
+    /// `stream_to_change`. If the caller may not write one of the strings, none is deleted.
+    pub async fn delete_strings(&self, caller: &Caller, mut keys: Vec<&str>) -> Result<usize, KeyError> {
+        keys.sort_unstable();
+        keys.dedup();
+        let all = self.find_strings(&keys, false).await?;
+        let mut strings = Vec::new();
+        for (key, found) in keys.into_iter().zip(all) {
+            if found.is_some() {
+                self.authorize_key(caller, Write, key)?;
+                strings.push((key, found));
+            }
+        }
+
+        let mut count = 0;
+        for some in strings.chunks_mut(DELETED_AT_ONCE) {
+            let mut deletions = Vec::new();
+            for (key, found) in some {
+                deletions.push(self.delete_found(key, found.take(), ValueTest::Always));
+            }
+            count += try_join_all(deletions).await?.iter().flatten().count();
+        }
+        Ok(count)
+    }
+
+    /// Deletes the string `found` if it passes `test`, and reads the key again whenever another change comes first.
+    /// Returns the deleted record, or `None` if the string is absent or fails the test.
+    async fn delete_found(
+        &self,
+        key: &str,
+        mut found: Option<FoundKey>,
+        test: ValueTest<'_>,
+    ) -> Result<Option<FoundKey>, KeyError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(string) = found.filter(|string| test.holds(Some(&string.value[..]))) else { return Ok(None) };
+            if self.streams.erase_found(&string).await? {
+                return Ok(Some(string));
+            }
+            found = self.find_string(key, test != ValueTest::Always).await?;
+        }
+        Err(KeyError::Contended)
+    }
+
+    /// Whether the key names a stream, a queue or a topic.
+    fn is_log(&self, key: &str) -> bool {
+        !matches!(self.queues.stream(key), Ok(None))
+    }
+
+    fn authorize_key(&self, caller: &Caller, action: impl Action, key: &str) -> Result<(), Forbidden> {
+        self.access.authorize(caller, action, resource(key)).map(drop)
+    }
+
+    async fn find_string(&self, key: &str, with_value: bool) -> Result<Option<FoundKey>, StreamError> {
+        Ok(self.find_strings(&[key], with_value).await?.pop().flatten())
+    }
+
+    /// Looks up strings without authorization. Returns an element for each key, or an empty list if the cluster has no
+    /// log of strings yet.
+    async fn find_strings(&self, keys: &[&str], with_values: bool) -> Result<Vec<Option<FoundKey>>, StreamError> {
+        let Some(log) = self.queues.strings_log() else { return Ok(Vec::new()) };
+        Box::pin(self.streams.find_keys(&log, keys, with_values)).await
+    }
+}

@@ -1,0 +1,90 @@
+//! What the room `delivery` needs to know of exchanges and policies, and the requests that other nodes send it.
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
+use model::controller::topology::{Arguments, Queue};
+use model::exchange::Routed;
+use model::{GroupId, NodeId};
+use node_base::message::{Content, Death, key_text};
+use node_base::peer::refusal::RemoteError;
+use node_base::rpc::queues::Request;
+use node_cluster::access::Permit;
+use node_delivery::Topology;
+
+use super::Queues;
+use super::headers::MessageHeaders;
+
+impl Topology for Queues {
+    fn arguments(&self, queue: &Queue) -> Arguments {
+        self.rules(queue).arguments
+    }
+
+    /// Leaves out the queues that would close a cycle. Empty if the exchange is missing.
+    fn route_dead_letter(
+        &self,
+        queue: &Queue,
+        rules: &Arguments,
+        death: &Death<'_>,
+        content: &Content,
+    ) -> Vec<Arc<Queue>> {
+        let Some(exchange) = &rules.dead_letter_exchange else { return Vec::new() };
+        let own = content.routing_keys();
+        let own: Vec<_> = own.iter().map(key_text).collect();
+        let keys: Vec<&str> = match &rules.dead_letter_routing_key {
+            Some(key) => vec![key],
+            None => own.iter().map(AsRef::as_ref).collect(),
+        };
+
+        // As in RabbitMQ, a headers exchange sees the headers that record this death.
+        let letter = content.dead(death, exchange, rules.dead_letter_routing_key.as_deref());
+        let headers = MessageHeaders(letter.properties.read());
+        let route = self.route(&queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
+        let mut targets = route.unwrap_or_default().queues;
+        targets.sort_by_key(|target| target.partition_group);
+        targets.retain(|target| !content.goes_in_a_circle(death, &target.name));
+        targets
+    }
+
+    fn refresh(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.refresh_topology().await.is_ok() })
+    }
+
+    fn delete(&self, queue: Arc<Queue>) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let deleted = self.delete_this_queue(&Permit::node(queue.clone())).await;
+            if let Err(error) = &deleted {
+                tracing::debug!(queue = queue.name, ?error, "failed to delete an expired or auto-delete queue");
+            }
+            deleted.is_ok()
+        })
+    }
+}
+
+impl Queues {
+    /// Runs the engine's loops until the node stops.
+    pub async fn keep_queues(self) {
+        self.0.delivery.clone().supervise(Arc::new(self)).await;
+    }
+
+    /// Serves a request from another node.
+    pub fn serve_queue(
+        &self,
+        from: NodeId,
+        group: GroupId,
+        head: Bytes,
+        parts: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
+        let response = match Request::decode(&head) {
+            Ok(Request::Reply(secret)) => {
+                Box::pin(ready((self.0.replies.put(secret, parts.into_iter().next()), Vec::new())))
+            }
+            Ok(request) => self.delivery().serve_request(from, group, request, parts),
+            Err(error) => return Box::pin(ready(Err(RemoteError::failed(error)))),
+        };
+        Box::pin(async move {
+            let (response, parts) = response.await;
+            Ok((response.encode(), parts))
+        })
+    }
+}

@@ -1,0 +1,297 @@
+//! A queue's history: the settled messages that its log keeps for replay. It gives way when an operator trims the
+//! queue, or when a disk that holds it is nearly full. The node that is short of space chooses; the leader deletes.
+//! Invariant: without `force`, history goes only if every coordinator has confirmed that no group has commits on it.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::try_join_all;
+use model::config::{RECLAIM_HISTORY, RETENTION_KEYS};
+use model::controller::Image;
+use model::controller::internal::CONSUMER_OFFSETS;
+use model::controller::topology::{LogKind, Queue};
+use model::partition::History;
+use model::{GroupId, TopicId};
+use node_base::AskError;
+use node_base::log_limit::LogLimit;
+use node_base::peer::refusal::RemoteError;
+use node_base::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
+use node_cluster::access::{Caller, Delete, Forbidden, Permit, Read};
+use node_delivery::{StreamError, StreamHandle};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use utoipa::ToSchema;
+
+use self::shortage::{Sample, bytes_to_delete};
+use super::Queues;
+
+mod shortage;
+pub(super) mod tenants;
+
+/// The time between two checks of the free space.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a trim, in which the local replicas learn of it from their leaders.
+const TRIM_DELAY: Duration = Duration::from_secs(3);
+/// Queues that are trimmed at the same time.
+const TRIMS_AT_ONCE: usize = 8;
+
+/// The result of trimming a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Trimmed {
+    /// The bytes of settled messages before the trim, on each replica.
+    pub history_bytes_before: u64,
+    /// The bytes of settled messages that remain because an unsettled message precedes them. Compaction frees them when
+    /// they make up half of the log.
+    pub history_bytes_after: u64,
+}
+
+/// Why a queue was not trimmed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotTrimmed {
+    #[error(
+        "other clients may still read the already consumed messages, because {0}: force the trim to delete them anyway"
+    )]
+    Shared(&'static str),
+    #[error("a {kind} has no queue history to trim: {}", how_to_bound(*kind))]
+    Stream { kind: LogKind },
+    #[error("cannot determine whether consumer groups read the queue's topic: try again, or force the trim")]
+    GroupsUnknown,
+    #[error(transparent)]
+    Leader(#[from] AskError),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+}
+
+fn how_to_bound(kind: LogKind) -> &'static str {
+    if kind.has_subjects() {
+        "set its limits with a NATS client"
+    } else {
+        "limit its size with a policy for streams that sets max-age or max-length-bytes"
+    }
+}
+
+impl Queues {
+    /// The bytes of a queue's history on each replica. A stream settles nothing, and so has none.
+    pub async fn history_bytes(&self, queue: &Queue) -> Result<u64, AskError> {
+        if queue.is_stream() {
+            return Ok(0);
+        }
+        self.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
+    }
+
+    #[doc(hidden)]
+    pub fn history_bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
+        Ok(self.0.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
+    }
+
+    /// Deletes a queue's history. `force` also deletes history that Kafka's clients may want to read.
+    pub async fn trim(
+        &self,
+        caller: &Caller,
+        queue: &Permit<Read, Arc<Queue>>,
+        force: bool,
+    ) -> Result<Trimmed, NotTrimmed> {
+        if queue.is_stream() {
+            return Err(NotTrimmed::Stream { kind: queue.kind() });
+        }
+
+        if force {
+            if let Some(topic) = self.image().topic_by_id(queue.topic) {
+                self.access().authorize(caller, Delete, topic)?;
+            }
+        } else {
+            if let Some(why) = why_shared(queue) {
+                return Err(NotTrimmed::Shared(why));
+            }
+            let image = self.0.cluster.confirmed_image().await.ok_or(NotTrimmed::GroupsUnknown)?;
+            if self.committed_topics(&image).await.ok_or(NotTrimmed::GroupsUnknown)?.contains(&queue.topic) {
+                return Err(NotTrimmed::Shared("a consumer group has committed offsets on the queue's topic"));
+            }
+            match self
+                .delivery()
+                .consumers()
+                .cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue))))
+                .await
+            {
+                Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
+                Ok(_) | Err(StreamError::Level(_)) => {}
+                Err(_) => return Err(NotTrimmed::GroupsUnknown),
+            }
+        }
+
+        let history_bytes_before = self.history_bytes(queue).await?;
+        self.ask_leader(queue.partition_group, Trim { queue: queue.partition_group, before: i64::MAX }).await?;
+        Ok(Trimmed { history_bytes_before, history_bytes_after: self.history_bytes(queue).await? })
+    }
+
+    /// Deletes history while this node's disk has less than 1.5 times its floor free. Never returns.
+    pub async fn reclaim_history(self) {
+        let floor = self.config.storage.disk_free_bytes_min;
+        let wanted_free = floor.saturating_add(floor / 2);
+        let logged = LogLimit::default();
+        loop {
+            let lacking = wait_for_shortage(&self, wanted_free).await;
+            if self.reclaim(lacking, None, &logged).await.is_some() {
+                sleep(TRIM_DELAY).await;
+            } else if logged.count("").is_some() {
+                tracing::warn!(
+                    "the disk is nearly full, but queue history is not deleted: cannot determine which consumer \
+                     groups read it"
+                );
+            }
+        }
+    }
+
+    /// Deletes about `bytes` of history. `None`: the controller or a coordinator did not answer, and all of it stays.
+    /// For a disk quota, `only` lists the topics to delete from.
+    async fn reclaim(&self, bytes: u64, only: Option<&BTreeSet<TopicId>>, logged: &LogLimit) -> Option<()> {
+        let cause = if only.is_some() { "a disk quota is nearly reached" } else { "the disk is nearly full" };
+        let image = self.0.cluster.confirmed_image().await?;
+        let committed = self.committed_topics(&image).await?;
+        let mut stretches = self.reclaimable(&image);
+        stretches.retain(|(topic, _)| !committed.contains(topic) && only.is_none_or(|only| only.contains(topic)));
+
+        let trims = futures::stream::iter(oldest(stretches, bytes));
+        let trim = async |(topic, before): (TopicId, i64)| {
+            let Some(queue) = image.queue_of_topic(topic) else { return };
+            let group = queue.partition_group;
+            let trimmed = self.ask_leader(group, Trim { queue: group, before }).await;
+            if trimmed.is_ok() && logged.count(&queue.name).is_some() {
+                tracing::warn!(
+                    vhost = queue.vhost,
+                    queue = queue.name,
+                    before_offset = before,
+                    setting = RECLAIM_HISTORY,
+                    "{cause}: deleting the oldest history (already consumed messages) of a queue"
+                );
+            }
+        };
+        trims.for_each_concurrent(TRIMS_AT_ONCE, trim).await;
+        Some(())
+    }
+
+    /// The history on this node's disk that may give way, unless a group has commits on its topic.
+    fn reclaimable(&self, image: &Image) -> Vec<(TopicId, History)> {
+        let mut stretches = Vec::new();
+        if image.broker_value(RECLAIM_HISTORY, Some(self.node_id())) != "true" {
+            return stretches;
+        }
+
+        for local in self.router.locals() {
+            let Some(queue) = image.queue_of_topic(local.placement().id) else { continue };
+            let has_cursors = local.raft().partition(|machine| machine.stream().cursor_count()) != Some(0);
+            if why_shared(queue).is_none() && !has_cursors && !has_chosen_retention(image, queue.topic) {
+                stretches.extend(local.raft().history().into_iter().map(|stretch| (queue.topic, stretch)));
+            }
+        }
+        stretches
+    }
+
+    /// The topics on which groups have committed offsets; `None` unless the leader of every shard answers.
+    async fn committed_topics(&self, image: &Image) -> Option<BTreeSet<TopicId>> {
+        let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
+        let asked = shards.iter().map(|shard| self.ask_leader(shard.group, CommittedTopics { shard: shard.group }));
+        Some(try_join_all(asked).await.ok()?.into_iter().flatten().collect())
+    }
+}
+
+/// Waits until history must be deleted for the disk to have `wanted_free` bytes free. Returns the bytes to delete.
+async fn wait_for_shortage(queues: &Queues, wanted_free: u64) -> u64 {
+    let mut since = Instant::now();
+    let mut previous = None;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let Some(sample) = sample_shortage(queues, wanted_free).await else {
+            since = Instant::now();
+            previous = None;
+            continue;
+        };
+
+        let Some(earlier) = previous.replace(sample) else { continue };
+        let bytes = bytes_to_delete(wanted_free, [earlier, sample], since.elapsed());
+        if bytes > 0 {
+            return bytes;
+        }
+    }
+}
+
+/// Measures the disk if it is short of space and holds history that may be deleted. This asks no other node, because a
+/// disk can stay full for a long time.
+async fn sample_shortage(queues: &Queues, wanted_free: u64) -> Option<Sample> {
+    if queues.reader.disk_free().ok()? >= wanted_free || queues.reclaimable(&queues.image()).is_empty() {
+        return None;
+    }
+    let unpurged = unpurged_bytes(queues);
+    let disk = queues.reader.measure_disk_use().await.ok()?;
+    Some(Sample { disk, unpurged })
+}
+
+/// The bytes that this node's replicas are about to delete: the logs of deleted topics, and the entries below a log
+/// start whose purge is under way or waits for a backup.
+fn unpurged_bytes(queues: &Queues) -> u64 {
+    let image = queues.image();
+    let mut bytes = 0;
+    for local in queues.router.locals() {
+        let Some(space) = local.raft().space() else { continue };
+        if image.topic_by_id(local.placement().id).is_none() {
+            bytes += space.bytes;
+        } else if space.target.is_some() || space.is_copied {
+            bytes += space.bytes.saturating_sub(space.retained);
+        }
+    }
+    bytes
+}
+
+/// Why the queue's settled messages are meant for other readers too, if they are.
+fn why_shared(queue: &Queue) -> Option<&'static str> {
+    if !queue.made_topic {
+        return Some("the topic existed before the queue");
+    }
+    (queue.is_stream() || queue.is_stream_in_name_only()).then_some("the queue has the type stream")
+}
+
+/// Whether an operator has said how much the topic keeps: for the topic, the cluster or any node.
+fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
+    let Some(topic) = image.topic_by_id(topic) else { return true };
+    let mut all = [&topic.configs, &image.settings.cluster].into_iter().chain(image.settings.nodes.values());
+    let is_set = all.any(|configs| RETENTION_KEYS.iter().any(|key| configs.contains_key(*key)));
+    is_set || !image.cleans_up_by("delete", topic, None)
+}
+
+/// The offset up to which to trim each queue, so that the oldest `bytes` of history go.
+fn oldest(mut stretches: Vec<(TopicId, History)>, mut bytes: u64) -> BTreeMap<TopicId, i64> {
+    stretches.sort_by_key(|(_, stretch)| stretch.newest_ms);
+
+    let mut ends = BTreeMap::new();
+    for (topic, stretch) in stretches {
+        if bytes == 0 {
+            break;
+        }
+        let end = ends.entry(topic).or_insert(stretch.end);
+        *end = stretch.end.max(*end);
+
+        // Compaction may find a pinned stretch not worth moving, and then younger history has to go in its place.
+        if !stretch.is_pinned {
+            bytes = bytes.saturating_sub(stretch.bytes);
+        }
+    }
+    ends
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_history_goes_first_and_no_more_than_is_lacking() {
+        let [a, b, pinned] = [1, 2, 3].map(|number| TopicId([number; 16]));
+        let stretch =
+            |topic, end, ms| (topic, History { end, newest_ms: Some(ms), bytes: 100, is_pinned: topic == pinned });
+        let all = vec![stretch(a, 10, 1), stretch(a, 20, 4), stretch(b, 5, 2), stretch(b, 9, 5), stretch(pinned, 7, 3)];
+
+        assert_eq!(oldest(all.clone(), 100), [(a, 10)].into());
+        assert_eq!(oldest(all.clone(), 101), [(a, 10), (b, 5)].into());
+        assert_eq!(oldest(all, 300), [(a, 20), (b, 5), (pinned, 7)].into());
+    }
+}

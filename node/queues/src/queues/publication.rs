@@ -1,0 +1,313 @@
+//! Publishing, for every door. [`Queues::admit`] checks a message, [`Publication::route`] finds its queues, and
+//! [`Routing::send`] hands it to them. Each step takes only the result of the step before, so no door can skip a check.
+//! A transaction waits after the first step; a dry run stops after the second. Must never name a connection or a page.
+mod delay;
+mod envelope;
+mod routing;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::controller::security::Resource;
+use model::exchange::{ArgValue, Headers};
+use model::limits::QUEUE_MS_MAX;
+use node_base::message::{Content, keys_in};
+use node_cluster::access::{Caller, Forbidden, Principal, Write};
+use sha2::{Digest, Sha256};
+use wire::amqp::{Properties, RawProperties, ReplyCode, ShortStr, TableBuilder, Value};
+use wire::kafka::batch::BatchError;
+
+use super::Queues;
+use super::headers::MessageHeaders;
+use super::replies::{PSEUDO_QUEUE, ReplyAddress};
+
+pub use envelope::PublishEnvelope;
+pub use routing::{NotConfirmed, PublishOutcome, Routing};
+
+/// The longest body, as RabbitMQ has it by default.
+pub const BODY_BYTES_MAX: u64 = 16 << 20;
+
+/// A message as its publisher sent it.
+pub struct PublishRequest {
+    pub vhost: Arc<str>,
+    pub caller: Arc<Caller>,
+    /// Empty for the default exchange.
+    pub exchange: ShortStr,
+    pub routing_key: ShortStr,
+    pub properties: RawProperties,
+    /// May be empty if `body_bytes` exceeds [`BODY_BYTES_MAX`], so that a door need not keep such a body.
+    pub body: Bytes,
+    pub body_bytes: u64,
+    /// The mailbox in which the publisher takes direct replies, if it has one.
+    pub mailbox: Option<ReplyAddress>,
+    /// See [`super::Message::unconfirmed`].
+    pub unconfirmed: bool,
+    /// See [`super::Message::allows_duplicate`].
+    pub allows_duplicate: bool,
+}
+
+impl PublishRequest {
+    /// The request of a publisher that has no mailbox, and waits for the outcome.
+    pub fn new(
+        caller: &Caller,
+        vhost: &str,
+        exchange: &str,
+        routing_key: &str,
+        properties: &Properties,
+        body: Bytes,
+    ) -> Result<Self, InvalidMessage> {
+        let no_exchange = |_| InvalidMessage::NoExchange(exchange.to_owned(), vhost.to_owned());
+        Ok(Self {
+            vhost: vhost.into(),
+            caller: Arc::new(caller.clone()),
+            exchange: ShortStr::new(exchange.to_owned()).map_err(no_exchange)?,
+            routing_key: ShortStr::new(routing_key.to_owned()).map_err(|_| InvalidMessage::RoutingKey)?,
+            properties: properties.to_raw(),
+            body_bytes: body.len() as u64,
+            body,
+            mailbox: None,
+            unconfirmed: false,
+            allows_duplicate: false,
+        })
+    }
+}
+
+/// Why a message cannot be published as it is. No queue has got it. Where RabbitMQ refuses too, the text is RabbitMQ's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidMessage {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error("message size {0} is larger than configured max size {BODY_BYTES_MAX}")]
+    TooLarge(u64),
+    #[error("no exchange '{0}' in vhost '{1}'")]
+    NoExchange(String, String),
+    /// An internal exchange takes messages only from other exchanges.
+    #[error("cannot publish to internal exchange '{0}' in vhost '{1}'")]
+    InternalExchange(String, String),
+    #[error("the routing key is longer than 255 bytes")]
+    RoutingKey,
+    /// Consumers trust the property `user_id`, so it must name the user who has logged in.
+    #[error("user_id property set to '{claimed}' but {}", login(.user.as_deref()))]
+    UserId { claimed: String, user: Option<String> },
+    /// The property `reply_to` asks for a direct reply, and the publisher has no mailbox.
+    #[error("fast reply consumer does not exist")]
+    NoMailbox,
+    /// The property `expiration` is no number of milliseconds.
+    #[error("invalid expiration '{0}'")]
+    Expiration(String),
+    /// The header CC or BCC, or `x-delay` on a route with a delayed exchange, is not of its type.
+    #[error("invalid header {name}: the value must be {expected}")]
+    Header { name: &'static str, expected: &'static str },
+    /// The message is longer than a record can be.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+}
+
+impl InvalidMessage {
+    /// The code with which RabbitMQ refuses such a message, over AMQP and in its management API.
+    pub fn reply_code(&self) -> ReplyCode {
+        match self {
+            Self::NoExchange(..) => ReplyCode::NotFound,
+            Self::InternalExchange(..) | Self::Forbidden(_) => ReplyCode::AccessRefused,
+            _ => ReplyCode::PreconditionFailed,
+        }
+    }
+}
+
+fn login(user: Option<&str>) -> String {
+    match user {
+        Some(user) => format!("authenticated user was '{user}'"),
+        None => "no user is authenticated".to_owned(),
+    }
+}
+
+/// A checked message that is not routed yet.
+#[must_use]
+pub struct Publication {
+    queues: Queues,
+    caller: Arc<Caller>,
+    vhost: Arc<str>,
+    /// The message as its queues get it.
+    content: Content,
+    /// The message's own routing key and those of CC and BCC.
+    keys: Vec<ShortStr>,
+    headers: MessageHeaders,
+    ttl_ms: Option<i64>,
+    unconfirmed: bool,
+    allows_duplicate: bool,
+}
+
+impl Queues {
+    /// The entry for publishing: checks the message, its exchange and its publisher. The queue's leader checks for
+    /// room in the queue and on the disks, when it appends.
+    pub fn admit(&self, request: PublishRequest) -> Result<Publication, InvalidMessage> {
+        let PublishRequest { caller, vhost, exchange, routing_key, body, unconfirmed, allows_duplicate, .. } = request;
+        if request.body_bytes > BODY_BYTES_MAX {
+            return Err(InvalidMessage::TooLarge(request.body_bytes));
+        }
+        self.check_exchange(&caller, &vhost, &exchange.to_string_lossy())?;
+
+        let mut properties = request.properties.read();
+        self.check_user(&properties, &caller)?;
+        let wants_reply = address_reply(&mut properties, request.mailbox)?;
+        let ttl_ms = properties.expiration.as_ref().map(expiration).transpose()?;
+        check_copies(&properties)?;
+
+        let new_deaths = properties.headers.as_ref().and_then(|headers| headers.get("x-death")).map(|_| 0);
+        let blind_keys = keys_in(&properties, "BCC");
+        let mut content = Content {
+            exchange,
+            routing_key,
+            properties: request.properties,
+            key: None,
+            body,
+            new_deaths,
+            blind_keys,
+            other_headers: Default::default(),
+            is_converted: false,
+            ignores_cc: false,
+        };
+        let keys = content.routing_keys();
+        let had_blind_copies = without_blind_copies(&mut properties);
+        if wants_reply || had_blind_copies {
+            content.properties = properties.to_raw();
+        }
+
+        let headers = MessageHeaders(properties);
+        Ok(Publication {
+            queues: self.clone(),
+            caller,
+            vhost,
+            content,
+            keys,
+            headers,
+            ttl_ms,
+            unconfirmed,
+            allows_duplicate,
+        })
+    }
+
+    fn check_exchange(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), InvalidMessage> {
+        self.access().authorize(caller, Write, Resource::exchange(vhost, name))?;
+        if name.is_empty() {
+            return Ok(());
+        }
+        match self.exchange(vhost, name) {
+            None => Err(InvalidMessage::NoExchange(name.to_owned(), vhost.to_owned())),
+            Some(exchange) if exchange.spec.internal => {
+                Err(InvalidMessage::InternalExchange(name.to_owned(), vhost.to_owned()))
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// As in RabbitMQ, a user with the tag `impersonator` may claim any name.
+    fn check_user(&self, properties: &Properties, caller: &Caller) -> Result<(), InvalidMessage> {
+        let Some(claimed) = &properties.user_id else { return Ok(()) };
+        let user = match &caller.principal {
+            Principal::User { name, .. } | Principal::Configured(name) => Some(name),
+            Principal::Anonymous | Principal::Owner => None,
+        };
+        let is_impersonator = || self.access().user(caller).is_some_and(|user| user.has_tag("impersonator"));
+        if user.is_some_and(|user| **claimed == *user.as_bytes()) || is_impersonator() {
+            return Ok(());
+        }
+        Err(InvalidMessage::UserId { claimed: claimed.to_string_lossy().into_owned(), user: user.cloned() })
+    }
+}
+
+impl Publication {
+    /// The approximate size in bytes.
+    pub fn bytes(&self) -> usize {
+        self.content.body.len() + self.content.properties.as_bytes().len()
+    }
+
+    /// The deduplication key: half a SHA-256 of the header `x-dedup-key`, or else of the message id. Void and empty
+    /// values count as absent.
+    fn key(&self) -> Option<u128> {
+        let is_some = |key: &ArgValue| *key != ArgValue::Void && *key != ArgValue::Bytes(Vec::new());
+        let id = || Some(ArgValue::Bytes(self.headers.0.message_id.as_ref()?.to_vec()));
+        let key = self.headers.get("x-dedup-key").filter(is_some).or_else(id).filter(is_some)?;
+        let digest: [u8; 32] = Sha256::digest(storage::codec::encode(&key)).into();
+        digest.first_chunk().map(|half| u128::from_be_bytes(*half))
+    }
+}
+
+/// Replaces the pseudo-queue in `reply_to` with the address of the publisher's mailbox. Returns whether it did.
+fn address_reply(properties: &mut Properties, mailbox: Option<ReplyAddress>) -> Result<bool, InvalidMessage> {
+    if properties.reply_to.as_ref().is_none_or(|to| **to != *PSEUDO_QUEUE.as_bytes()) {
+        return Ok(false);
+    }
+    properties.reply_to = Some(mailbox.ok_or(InvalidMessage::NoMailbox)?.routing_key());
+    Ok(true)
+}
+
+/// Milliseconds in decimal digits.
+fn expiration(text: &ShortStr) -> Result<i64, InvalidMessage> {
+    let number = text.to_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
+    let ms = number.and_then(|text| text.parse().ok()).filter(|ms| *ms <= QUEUE_MS_MAX);
+    ms.ok_or_else(|| InvalidMessage::Expiration(text.to_string_lossy().into_owned()))
+}
+
+/// The headers CC and BCC are lists of routing keys.
+fn check_copies(properties: &Properties) -> Result<(), InvalidMessage> {
+    let Some(headers) = &properties.headers else { return Ok(()) };
+    let is_wrong = |name: &&str| headers.get(name).is_some_and(|value| !matches!(value, Value::Array(_)));
+    ["CC", "BCC"]
+        .into_iter()
+        .find(is_wrong)
+        .map_or(Ok(()), |name| Err(InvalidMessage::Header { name, expected: "an array of routing keys" }))
+}
+
+/// Removes the header BCC, which no receiver may see. Returns whether it was present.
+fn without_blind_copies(properties: &mut Properties) -> bool {
+    let Some(headers) = properties.headers.as_ref().filter(|headers| headers.get("BCC").is_some()) else {
+        return false;
+    };
+    let kept = headers.iter().filter(|(name, _)| **name != *b"BCC");
+    let kept = kept.fold(TableBuilder::default(), |table, (name, value): (ShortStr, Value)| table.put(&*name, &value));
+    // Cannot fail: the table only lost entries.
+    properties.headers = kept.build().ok();
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiration_is_digits() {
+        let read = |text| expiration(&ShortStr::shortened(text));
+        assert_eq!(read("0"), Ok(0));
+        assert_eq!(read("60000"), Ok(60_000));
+        assert_eq!(read("315360000000"), Ok(QUEUE_MS_MAX));
+        for bad in ["", "-1", "+1", "1.5", "soon", "99999999999999999999", "315360000001"] {
+            assert_eq!(read(bad), Err(InvalidMessage::Expiration(bad.to_owned())));
+        }
+    }
+
+    #[test]
+    fn copies_are_named_in_a_list() {
+        let with = |value: &Value| {
+            let headers = TableBuilder::default().put("CC", value).build();
+            check_copies(&Properties { headers: headers.ok(), ..Properties::default() })
+        };
+        assert_eq!(with(&Value::Array(wire::amqp::Array::new(&[]).expect("empty"))), Ok(()));
+        assert_eq!(
+            with(&Value::text("key")),
+            Err(InvalidMessage::Header { name: "CC", expected: "an array of routing keys" })
+        );
+        assert_eq!(check_copies(&Properties::default()), Ok(()));
+    }
+
+    #[test]
+    fn blind_copies_are_taken_off() {
+        let headers = TableBuilder::default().put("BCC", &Value::Void).put("CC", &Value::Void);
+        let mut properties = Properties { headers: headers.build().ok(), ..Properties::default() };
+        assert!(without_blind_copies(&mut properties));
+        let headers = properties.headers.clone().expect("headers");
+        assert_eq!(headers.iter().count(), 1);
+        assert!(headers.get("CC").is_some());
+        assert!(!without_blind_copies(&mut properties));
+    }
+}

@@ -1,0 +1,257 @@
+//! Routes a checked message to its queues and reply mailboxes, sends it, and sums up their answers.
+//! Invariant: every copy is queued before `send` returns, so a publisher's messages keep their order.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join, join_all, ready};
+use model::controller::Image;
+use model::controller::security::{self, Resource, Right};
+use model::controller::topology::{Queue, Route};
+use model::exchange::Routed;
+use model::planted::{self, Bug};
+use node_base::DiskQuotaReached;
+use node_base::message::{Content, key_text};
+use node_base::trace::{Traced, TracedOperation};
+use node_cluster::access::{Guarded, Permit, Write, beyond_grant, has_topic_keys, on_topic_of};
+use tokio::time::Instant;
+
+use super::{InvalidMessage, Publication, delay};
+use crate::queues::replies::{ReplyAddress, ReplyOutcome};
+use crate::queues::{Message, PublishError, PublishOptions, Queues};
+
+/// A checked message with its receivers, not sent yet.
+#[must_use]
+pub struct Routing {
+    publication: Publication,
+    copies: Vec<(Arc<Queue>, Message)>,
+    mailboxes: BTreeSet<ReplyAddress>,
+    /// The message as its mailboxes get it, if it has any.
+    reply: Option<Bytes>,
+    /// The image that found no receiver may be stale.
+    is_doubtful: bool,
+}
+
+/// The outcome of a publish that is confirmed.
+#[derive(Debug)]
+pub enum PublishOutcome {
+    /// A majority of each queue has the message. As in RabbitMQ, a queue that was deleted meanwhile counts too.
+    Routed,
+    /// No queue and no mailbox got this message.
+    Unroutable(Box<Content>),
+}
+
+/// Why a publish is not confirmed. Some receivers may have the message.
+#[derive(Debug, thiserror::Error)]
+pub enum NotConfirmed {
+    /// `error` is that of `queue`, the first queue that failed.
+    #[error("queue '{}' did not confirm the message ({taken} of {all} queues accepted it): {error}", .queue.name)]
+    Queue { queue: Arc<Queue>, error: PublishError, taken: usize, all: usize },
+    #[error("the requester has too many unread replies")]
+    MailboxFull,
+    #[error(
+        "this node found no queue to route the message to, and cannot reach the controller to check for new bindings"
+    )]
+    Doubtful,
+}
+
+impl NotConfirmed {
+    /// Whether the cluster is the cause, so that a later try may succeed.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Queue { error: PublishError::Unavailable(_), .. } | Self::Doubtful)
+    }
+
+    /// Whether the message had one queue, which is full or has reached its disk quota.
+    pub fn is_full(&self) -> bool {
+        matches!(self, Self::Queue { error: PublishError::Rejected | PublishError::DiskQuota(_), all: 1, .. })
+    }
+}
+
+impl Publication {
+    /// Finds the receivers. If there are none it waits for an up-to-date image, since this node may have missed a
+    /// declaration. Fails if the exchange has been deleted since the check.
+    pub async fn route(self) -> Result<Routing, InvalidMessage> {
+        self.route_as_of(Instant::now()).await
+    }
+
+    /// Like [`Self::route`], for a message that had arrived by `received`. Before the message counts as unroutable, the
+    /// image must have every binding that was confirmed by then. Messages that arrive together share that check.
+    pub async fn route_as_of(self, received: Instant) -> Result<Routing, InvalidMessage> {
+        let routing = self.route_at_once()?;
+        if routing.unroutable().is_none() || planted::is(Bug::StaleRouteTrusted) {
+            return Ok(routing);
+        }
+
+        let queues = &routing.publication.queues;
+        let is_current = Box::pin(queues.check_image_after(received)).await;
+        Ok(Routing { is_doubtful: !is_current, ..routing.publication.route_at_once()? })
+    }
+
+    /// Finds the receivers in this node's image as it is.
+    pub fn route_at_once(self) -> Result<Routing, InvalidMessage> {
+        let copies = self.copies()?;
+
+        let mut mailboxes = BTreeSet::new();
+        if self.content.exchange.is_empty() {
+            mailboxes.extend(self.keys.iter().filter_map(ReplyAddress::in_routing_key));
+        }
+        let mut reply = None;
+        if !mailboxes.is_empty() {
+            reply = Some(self.content.to_batch(self.queues.clock().wall_ms())?);
+        }
+
+        let routing = Routing { publication: self, copies, mailboxes, reply, is_doubtful: false };
+        let Publication { queues, caller, .. } = &routing.publication;
+        queues.access().authorize(caller, Write, &routing)?;
+        Ok(routing)
+    }
+
+    /// A copy for each queue; behind a delayed exchange, a delayed one.
+    fn copies(&self) -> Result<Vec<(Arc<Queue>, Message)>, InvalidMessage> {
+        let Self { ref vhost, ref content, ref headers, ttl_ms, unconfirmed, allows_duplicate, .. } = *self;
+        let keys: Vec<_> = self.keys.iter().map(key_text).collect();
+        let keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
+        let delay_ms = delay::read(&headers.0);
+        let routed = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
+        let exchange = content.exchange.to_string_lossy();
+        let Ok(Route { queues, late }) = self.queues.route(vhost, &exchange, &routed) else {
+            return Err(InvalidMessage::NoExchange(exchange.into_owned(), vhost.to_string()));
+        };
+
+        let heeds_keys = self.queues.may_heed_keys(&queues) || self.queues.may_heed_keys(&late);
+        let key = if heeds_keys { self.key() } else { None };
+        let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
+        let now_ms = self.queues.clock().stamp_ms();
+
+        let mut copies = Vec::with_capacity(queues.len() + late.len());
+        if !queues.is_empty() {
+            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed, allows_duplicate };
+            copies.extend(queues.into_iter().map(|queue| (queue, message.clone())));
+        }
+        if !late.is_empty() {
+            let delay_ms = delay_ms.ok_or(InvalidMessage::Header {
+                name: "x-delay",
+                expected: "a number of milliseconds, such as 2000",
+            })?;
+            let content = Content { properties: delay::over(&headers.0, delay_ms).to_raw(), ..content.clone() };
+            let options = PublishOptions { delay_ms: Some(delay_ms), ..options };
+            let message = Message { batch: content.to_batch(now_ms)?, options, unconfirmed, allows_duplicate };
+            copies.extend(late.into_iter().map(|queue| (queue, message.clone())));
+        }
+        Ok(copies)
+    }
+}
+
+impl Routing {
+    /// The queues that get the message.
+    pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
+        self.copies.iter().map(|(queue, _)| queue)
+    }
+
+    /// # Errors
+    /// One of the message's queues has reached its disk quota.
+    pub fn check_disk_quotas(&self) -> Result<(), DiskQuotaReached> {
+        self.queues().try_for_each(|queue| self.publication.queues.check_disk_quota(queue.topic))
+    }
+
+    /// The message, if it has no receiver.
+    pub fn unroutable(&self) -> Option<&Content> {
+        (self.copies.is_empty() && self.mailboxes.is_empty()).then_some(&self.publication.content)
+    }
+
+    /// Queues the message for its receivers; the future only waits for their answers. Dropping it takes nothing back.
+    pub fn send(self) -> impl Future<Output = Result<PublishOutcome, NotConfirmed>> {
+        if self.unroutable().is_some() {
+            self.publication.queues.metrics.queues.unroutable.inc();
+        }
+        let Self { publication: Publication { queues, content, headers, .. }, copies, mailboxes, reply, is_doubtful } =
+            self;
+
+        let mut targets = Vec::with_capacity(copies.len());
+        for (queue, _) in &copies {
+            targets.push(Target { queue: queue.clone(), traced: queues.traced(queue, || headers.0.clone()) });
+        }
+        // Only a message without queues can turn out to be unroutable. Any other frees its body here.
+        let returnable = copies.is_empty().then_some(content);
+        let sending = join_all(copies.into_iter().map(|(queue, message)| send_copy(&queues, queue, message)));
+        let replying = join_all(mailboxes.iter().map(|address| queues.reply(*address, reply.clone())));
+
+        async move {
+            let (sent, replied) = join(sending, replying).await;
+            queues.check_sent(&targets, &sent)?;
+            if replied.contains(&ReplyOutcome::Full) {
+                return Err(NotConfirmed::MailboxFull);
+            }
+
+            match returnable {
+                Some(_) if is_doubtful => Err(NotConfirmed::Doubtful),
+                Some(content) if !replied.contains(&ReplyOutcome::Taken) => {
+                    if !replied.is_empty() {
+                        queues.metrics.queues.unroutable.inc();
+                    }
+                    Ok(PublishOutcome::Unroutable(Box::new(content)))
+                }
+                _ => Ok(PublishOutcome::Routed),
+            }
+        }
+    }
+}
+
+/// A disk quota rejects only a message whose publisher waits for a confirm. Other messages were checked earlier, by
+/// their envelope or when their transaction was committed.
+fn send_copy(queues: &Queues, queue: Arc<Queue>, message: Message) -> BoxFuture<'static, Result<(), PublishError>> {
+    if (!message.unconfirmed || planted::is(Bug::DiskQuotaDrops))
+        && let Err(reached) = queues.check_disk_quota(queue.topic)
+    {
+        return Box::pin(ready(Err(PublishError::DiskQuota(reached))));
+    }
+    queues.delivery().queues().publish_to(Permit::node(queue), message)
+}
+
+/// The exchange is asked for again, since a transaction may have kept the message for long.
+impl Guarded for Routing {
+    fn rights<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Right<'a>> {
+        let Publication { vhost, content, keys, .. } = &self.publication;
+        let name = content.exchange.to_str().unwrap_or_default();
+        let exchange = Resource::exchange(vhost, name);
+
+        let mut rights = vec![operation.on(exchange.clone())];
+        if has_topic_keys(image, vhost, name) {
+            rights.extend(keys.iter().map(|key| operation.on(exchange.clone().with_key(key_text(key)))));
+        }
+        rights.extend(self.queues().filter_map(|queue| on_topic_of(queue, operation, image)));
+        rights
+    }
+
+    fn strict_rights<'a>(&'a self, operation: security::Operation, image: &'a Image) -> Vec<Right<'a>> {
+        self.queues().flat_map(|queue| beyond_grant(queue, operation, image)).collect()
+    }
+}
+
+/// A queue that a copy was sent to.
+struct Target {
+    queue: Arc<Queue>,
+    traced: Option<Traced>,
+}
+
+impl Queues {
+    /// Traces the answer of each target, and fails unless all have confirmed.
+    fn check_sent(&self, targets: &[Target], sent: &[Result<(), PublishError>]) -> Result<(), NotConfirmed> {
+        let mut failed = None;
+        for (target, outcome) in targets.iter().zip(sent) {
+            if let Some(traced) = &target.traced {
+                let result = outcome.as_ref().err().map_or("ok".to_owned(), ToString::to_string);
+                traced.log(TracedOperation { op: "publish", offset: None, result: &result });
+            }
+            match outcome {
+                Ok(()) | Err(PublishError::NotFound) => {}
+                Err(error) => failed = failed.or(Some((&target.queue, error))),
+            }
+        }
+        let Some((queue, error)) = failed else { return Ok(()) };
+
+        self.0.cluster.log_nack(error);
+        let taken = sent.iter().flatten().count();
+        Err(NotConfirmed::Queue { queue: queue.clone(), error: error.clone(), taken, all: sent.len() })
+    }
+}

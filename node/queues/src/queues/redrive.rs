@@ -1,0 +1,200 @@
+//! Moves dead letters back to the queues that they died in, or to another queue. A message is acknowledged only after
+//! its target has committed it, so a failure may duplicate it but never loses it. Bounded by `HELD_MAX` and
+//! `REDRIVE_TIME`.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::controller::topology::Queue;
+use model::cursor::ackset::Verdict;
+use node_base::message::unpacker::Unpacker;
+use node_base::message::{Content, view};
+use node_cluster::access::{Caller, Forbidden, Permit, Read, Write};
+use node_delivery::require_cursor;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use utoipa::ToSchema;
+use wire::kafka::batch::{BatchError, Record};
+
+use super::{
+    ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueCounts, QueueEvent, Queues,
+    Subscription,
+};
+
+/// Messages held at a time. Those that cannot be moved stay held until the redrive ends.
+const HELD_MAX: u64 = 256;
+/// The limit of one redrive, since its caller waits.
+const REDRIVE_TIME: Duration = Duration::from_secs(15);
+/// After this long without a delivery, other consumers presumably have the rest.
+const SILENCE: Duration = Duration::from_secs(2);
+/// How long to wait for the counts to show the moves.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+const AGAIN: Duration = Duration::from_millis(20);
+
+/// The result of a redrive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Redriven {
+    /// The queue's counts before the change.
+    pub before: QueueCounts,
+    /// The queue's counts after the change.
+    pub after: QueueCounts,
+    /// The number of messages that were moved.
+    pub moved: u64,
+    /// The number of messages that could not be moved, by reason.
+    pub stayed: BTreeMap<String, u64>,
+}
+
+/// Why a message stays in its queue. Scripts read these texts as the keys of [`Redriven::stayed`].
+#[derive(Debug, thiserror::Error)]
+enum NotMoved {
+    #[error("the message cannot be read")]
+    Unreadable,
+    #[error("the message is not a dead letter: specify a target queue")]
+    NoOrigin,
+    #[error("the original queue {0} no longer exists")]
+    OriginDeleted(String),
+    #[error("the target queue is the same as the source queue")]
+    SameQueue,
+    #[error(transparent)]
+    TooLarge(#[from] BatchError),
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+}
+
+struct Redrive<'a> {
+    queues: &'a Queues,
+    caller: &'a Caller,
+    from: &'a Permit<Read, Arc<Queue>>,
+    to: Option<&'a Arc<Queue>>,
+    moved: u64,
+    stayed: BTreeMap<String, u64>,
+}
+
+impl Queues {
+    /// Moves up to `limit` of the messages that are ready in `from`: to the queue `to`, or each to the queue that it
+    /// died in.
+    /// `max_rate` limits the messages per second.
+    pub async fn redrive(
+        &self,
+        caller: &Caller,
+        from: &Permit<Read, Arc<Queue>>,
+        to: Option<&Permit<Write, Arc<Queue>>>,
+        limit: u64,
+        max_rate: Option<u32>,
+    ) -> Result<Redriven, ConsumeError> {
+        require_cursor(from)?;
+        let before = self.delivery().queues().counts(from).await?;
+        let mut redrive =
+            Redrive { queues: self, caller, from, to: to.map(|to| &**to), moved: 0, stayed: BTreeMap::new() };
+        let wanted = limit.min(before.ready);
+        if wanted > 0 {
+            redrive.run(wanted, max_rate).await?;
+        }
+        let Redrive { moved, stayed, .. } = redrive;
+        let after = self.settled_counts(from, before, moved).await?;
+        Ok(Redriven { before, after, moved, stayed })
+    }
+
+    /// Polls the counts until they show the moves, since acknowledgements have no response.
+    async fn settled_counts(
+        &self,
+        queue: &Arc<Queue>,
+        before: QueueCounts,
+        moved: u64,
+    ) -> Result<QueueCounts, ConsumeError> {
+        let all = |counts: QueueCounts| counts.ready + counts.unacked;
+        let until = Instant::now() + SETTLE_TIME;
+        loop {
+            let now = self.delivery().queues().counts(queue).await?;
+            let is_settled = all(now) + moved <= all(before) && now.unacked <= before.unacked;
+            if is_settled || Instant::now() >= until {
+                return Ok(now);
+            }
+            sleep(AGAIN).await;
+        }
+    }
+}
+
+impl Redrive<'_> {
+    /// Takes messages and moves them, until `wanted` were looked at or no more come.
+    async fn run(&mut self, wanted: u64, max_rate: Option<u32>) -> Result<(), ConsumeError> {
+        let credit = u32::try_from(wanted.min(HELD_MAX)).unwrap_or(u32::MAX);
+        let spec = ConsumerSpec { credit, max_rate, ..ConsumerSpec::default() };
+        let (events, mut inbox) = mpsc::channel(1);
+        let subscription = self.queues.delivery().queues().consume(self.from, spec, events).await?;
+        let until = Instant::now() + REDRIVE_TIME;
+        let mut seen = 0;
+        while seen < wanted && self.stayed.values().sum::<u64>() < HELD_MAX {
+            let next = timeout_at(until, timeout(SILENCE, inbox.recv())).await;
+            let Ok(Ok(Some(QueueEvent::Delivered(mut messages)))) = next else { break };
+            messages.truncate(usize::try_from(wanted - seen).unwrap_or(usize::MAX));
+            seen += messages.len() as u64;
+
+            let mut rest = &messages[..];
+            while !rest.is_empty() && Instant::now() < until {
+                rest = &rest[self.take(&subscription, rest).await..];
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the first messages, as many as fit in memory together, and returns their number.
+    async fn take(&mut self, subscription: &Subscription, messages: &[Delivered]) -> usize {
+        let mut unpacker = Unpacker::default();
+        let mut moves = Vec::new();
+        while let Some(message) = messages.get(moves.len()).filter(|_| !unpacker.is_spent()) {
+            moves.push(self.send(&message.record, unpacker.record(&message.record, message.offset)));
+        }
+        drop(unpacker);
+
+        let count = moves.len();
+        for (message, outcome) in messages.iter().zip(join_all(moves).await) {
+            match outcome {
+                Ok(()) => {
+                    subscription.settle(message.offset, Verdict::Accept);
+                    self.moved += 1;
+                }
+                Err(why) => *self.stayed.entry(why.to_string()).or_default() += 1,
+            }
+        }
+        count
+    }
+
+    /// Publishes a message to its target.
+    fn send(&self, stored: &[u8], record: Option<Record>) -> impl Future<Output = Result<(), NotMoved>> + use<> {
+        let publishing = self
+            .prepare(stored, record)
+            .map(|(target, message)| self.queues.delivery().queues().publish_to(target, message));
+        async move { Ok(publishing?.await?) }
+    }
+
+    /// Asks for each message: a right may end during the redrive, and a publisher can forge where a message died.
+    fn prepare(&self, stored: &[u8], record: Option<Record>) -> Result<(Permit<Write, Arc<Queue>>, Message), NotMoved> {
+        let access = self.queues.access();
+        access.authorize(self.caller, Read, &**self.from)?;
+        let record = record.filter(|record| !view::has_outsize_headers(record)).ok_or(NotMoved::Unreadable)?;
+        let (content, origin) = Content::from_stored(stored, record, &self.from.name).revived();
+
+        let target = match (self.to, origin) {
+            (Some(to), _) => to.clone(),
+            (None, None) => return Err(NotMoved::NoOrigin),
+            (None, Some(name)) => {
+                let found = self.queues.queue(&self.from.vhost, &name);
+                found.ok_or(NotMoved::OriginDeleted(name))?
+            }
+        };
+        if target.partition_group == self.from.partition_group {
+            return Err(NotMoved::SameQueue);
+        }
+
+        let target = access.authorize(self.caller, Write, target)?;
+        let batch = content.to_batch(self.queues.clock().stamp_ms())?;
+        let priority = content.properties.read().priority;
+        let options = PublishOptions { priority, is_kept: true, ..PublishOptions::default() };
+        Ok((target, Message { batch, options, unconfirmed: false, allows_duplicate: false }))
+    }
+}

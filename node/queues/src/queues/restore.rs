@@ -1,0 +1,156 @@
+//! Makes a Redis stream, a JetStream stream or a bucket that `flotilla restore` then fills from a backup (ADR 018).
+//! Invariants: no existing stream is changed; a stream gets its subjects only once its log refuses publishers.
+mod strings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use model::controller::Image;
+use model::controller::security::Resource;
+use model::controller::topology::{PutStream, Queue, TopologyChange, topic_name};
+use model::level::Level;
+use model::named::Named;
+use model::stream::Outline;
+use model::{TopicId, subject};
+use node_cluster::access::{Caller, Forbidden, Permit, Run, Write};
+use node_delivery::{LoadStep, StreamError, StreamHandle};
+use serde::{Deserialize, Serialize};
+
+use super::{Declaration, Queues, StreamDeclaration, TopologyFailure};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The cluster that the caller has reached by Kafka's protocol, and so means.
+    pub cluster_id: String,
+    pub stream: StreamDeclaration,
+    pub outline: Outline,
+    pub dry_run: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RestorePlan {
+    /// The name of the stream's topic.
+    pub topic: String,
+    /// `None` in a dry run.
+    pub topic_id: Option<String>,
+    /// The subjects that the stream does not get, each with the stream that has it.
+    pub unbound: BTreeMap<String, String>,
+    /// The age at which the stream's limits or its policy delete. Not known in a dry run.
+    pub max_age_ms: Option<i64>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum NotRestored {
+    /// Nothing was changed, and this cluster can take the records only as a topic.
+    #[error("{0}")]
+    Unsuited(String),
+    #[error("{0} already exists, and a restore writes only to a new stream")]
+    Taken(String),
+    #[error(
+        "the cluster already contains Redis strings, and a restore cannot replace or merge keys: delete all Redis \
+         strings first"
+    )]
+    StringsExist,
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Topology(#[from] TopologyFailure),
+    #[error(transparent)]
+    Stream(#[from] StreamError),
+}
+
+impl Queues {
+    /// Creates the stream, which stays sealed until [`LoadStep::End`].
+    pub async fn begin_restore(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
+        let RestoreRequest { cluster_id, mut stream, outline, dry_run } = request;
+        let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
+        let topic = topic_name(&vhost, &name);
+        self.access().authorize(caller, Write, Resource::topic(&topic))?;
+        self.0.cluster.require(Level::V5).await.map_err(|refusal| NotRestored::Unsuited(refusal.to_string()))?;
+
+        let mut draft = self.draft_topology().await?;
+        let image = self.image();
+        if image.cluster_id != cluster_id {
+            return Err(NotRestored::Unsuited("--admin and --bootstrap point to different clusters".to_owned()));
+        }
+        if stream.is_strings() {
+            self.access().authorize(caller, Run, Resource::CLUSTER)?;
+            let topic_id = Box::pin(self.begin_strings(outline, dry_run)).await?.map(|id| id.to_string());
+            return Ok(RestorePlan { topic: name, topic_id, unbound: BTreeMap::new(), max_age_ms: None });
+        }
+        if !self.has_vhost(&vhost) {
+            return Err(NotRestored::Unsuited(format!("the cluster has no vhost '{vhost}'")));
+        }
+        if self.queue(&vhost, &name).is_some() || image.would_take_topic(&vhost, &name) {
+            return Err(NotRestored::Taken(name));
+        }
+
+        let unbound = give_up_subjects(&mut stream, &image);
+        let command = draft.declare(Declaration::Stream(stream)).map_err(TopologyFailure::Refused)?;
+        let command = command.ok_or_else(|| NotRestored::Taken(name.clone()))?;
+        self.try_drafted(caller, &command)?;
+        if dry_run {
+            return Ok(RestorePlan { topic, topic_id: None, unbound, max_age_ms: None });
+        }
+
+        let id = Box::pin(self.create_loading(caller, command.change, &vhost, &name, outline)).await?;
+        let image = self.image();
+        let topic = image.topic_by_id(id).ok_or(StreamError::Deleted)?;
+        let max_age_ms = self.policies.retention(&image, topic, None).ms;
+        Ok(RestorePlan { topic: topic.name.clone(), topic_id: Some(id.to_string()), unbound, max_age_ms })
+    }
+
+    async fn create_loading(
+        &self,
+        caller: &Caller,
+        mut creation: TopologyChange,
+        vhost: &str,
+        name: &str,
+        outline: Outline,
+    ) -> Result<TopicId, NotRestored> {
+        let mut listening: Option<PutStream> = None;
+        if let TopologyChange::PutStream(Named(put)) = &mut creation {
+            listening = Some(put.clone());
+            put.stream.subjects.clear();
+        }
+        self.change_topology(caller, vhost, creation).await?;
+
+        let queue = self.queue(vhost, name).ok_or(StreamError::Deleted)?;
+        self.begin_load(&queue, outline).await?;
+
+        if let Some(mut put) = listening {
+            put.stream.limits.version += 1;
+            self.change_topology(&Caller::owner(), vhost, TopologyChange::PutStream(Named(put))).await?;
+        }
+        Ok(queue.topic)
+    }
+
+    async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
+        let stream = Permit::node(StreamHandle::from_queue(queue.clone()));
+        match self.delivery().streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
+            // A client was first.
+            Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
+            begun => Ok(begun?),
+        }
+    }
+
+    /// `step` is an encoded [`LoadStep`]. The id keeps a late step away from another stream of the same name.
+    pub async fn continue_restore(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
+        let queue = self.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
+        let stream = self.access().authorize(caller, Write, StreamHandle::from_queue(queue))?;
+        Ok(self.delivery().streams().load(&stream, step).await?)
+    }
+}
+
+/// Takes out the subjects that other streams have, and returns them with those streams.
+fn give_up_subjects(stream: &mut StreamDeclaration, image: &Image) -> BTreeMap<String, String> {
+    let mut unbound = BTreeMap::new();
+    let Some(rules) = &mut stream.rules else { return unbound };
+    for (queue, other) in image.subject_streams(&stream.vhost) {
+        let is_shared = |own: &&String| other.subjects.iter().any(|known| subject::overlap(known, own));
+        unbound.extend(rules.subjects.iter().filter(is_shared).map(|own| (own.clone(), queue.name.clone())));
+    }
+    rules.subjects.retain(|own| !unbound.contains_key(own));
+    unbound
+}

@@ -1,0 +1,80 @@
+//! The cluster's switch for streams, and the words for queues that have the type `stream` without being one.
+
+use model::controller::Command;
+use model::controller::topology::{Queue, StreamSwitch};
+use model::named::Named;
+use node_cluster::access::{Caller, Run};
+use node_cluster::{NotSet, outcome};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::queues::Queues;
+
+/// What an operator is told about a queue of the kind [`QueueKind::StreamInNameOnly`].
+pub const STREAM_IN_NAME_ONLY: &str = "a queue of type stream that is declared while streams are off is an ordinary \
+     queue, so consumers compete for messages, and x-stream-offset and x-max-age have no effect; to get a stream, \
+     run `flotilla cluster streams on` before you declare the queue";
+
+/// The cluster setting that enables RabbitMQ streams.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Streams {
+    /// Whether declaring a queue of the type `stream` creates a stream. Existing queues and streams do not change.
+    pub enabled: bool,
+}
+
+/// How a queue delivers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueKind {
+    /// Consumers compete for the messages, and settle them.
+    #[default]
+    Queue,
+    /// Each consumer reads from an offset of its own. The ready messages are those that the stream retains.
+    Stream,
+    /// An ordinary queue that was declared with the type `stream` while streams were disabled.
+    StreamInNameOnly,
+}
+
+impl QueueKind {
+    pub fn of(queue: &Queue) -> Self {
+        if queue.is_stream() {
+            Self::Stream
+        } else if queue.is_stream_in_name_only() {
+            Self::StreamInNameOnly
+        } else {
+            Self::Queue
+        }
+    }
+}
+
+impl Queues {
+    pub async fn switch_streams(&self, caller: &Caller, wanted: Streams) -> Result<(), NotSet> {
+        let command = Command::SwitchStreams(Named(StreamSwitch { enabled: wanted.enabled }));
+        let reply = self.0.cluster.control(self.access().authorize(caller, Run, command)?).await?;
+        for result in outcome::each(reply.outcome)? {
+            result?;
+        }
+        self.0.cluster.spread(reply.version).await;
+        Ok(())
+    }
+
+    /// Logs once in a while that a client may take this queue for a stream, if it is none.
+    pub fn warn_unless_stream(&self, queue: &Queue) {
+        if queue.is_stream_in_name_only() && self.0.mistaken_streams.count("").is_some() {
+            tracing::warn!(vhost = queue.vhost, queue = queue.name, "{STREAM_IN_NAME_ONLY}");
+        }
+    }
+
+    /// Logs once in a while that a consumer of an ordinary queue says where it starts, and so expects a stream.
+    pub fn warn_of_offset(&self, queue: &Queue) {
+        if QueueKind::of(queue) == QueueKind::Queue && self.0.mistaken_streams.count("offset").is_some() {
+            tracing::warn!(
+                vhost = queue.vhost,
+                queue = queue.name,
+                "x-stream-offset has no effect on an ordinary queue, so this consumer competes with other consumers \
+                 for messages; declare a stream instead"
+            );
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The tasks that run from a node's start to its end, and the few loops that belong to no room.
+//! Their order decides what a seed of the simulation does: add new tasks at the end.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::STORAGE_VERSION;
+use model::planted::{self, Bug};
+use node_base::config::OnFailure;
+use node_base::peer::directory::Registry;
+use node_base::peer::listener::{self, Server};
+use node_base::peer::messages::Heartbeat;
+use node_base::peer::{heartbeat, memory};
+use node_base::seams::{Listener, Stop};
+use node_cluster::access::keep_tokens;
+use node_cluster::bootstrap::Bootstrap;
+use node_cluster::judge::Judge;
+use node_cluster::repair::Repairer;
+use node_queues::reclaim_tenant_history;
+use node_services::rooms::Rooms;
+use storage::engine::{Engine, housekeeping};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::parts::Parts;
+use crate::services::NodeServices;
+
+/// How often polled gauges and the free disk space are updated.
+const SURVEY: Duration = Duration::from_secs(1);
+/// The pause after a survey, as a multiple of its duration. Keeps surveys at 0.2% of a core.
+const SURVEY_REST: u32 = 500;
+/// The longest pause, since a survey may have been slow only because the node was busy.
+const SURVEY_MAX: Duration = Duration::from_secs(10);
+
+/// `stop` is raised when the clients have to go, `peers_stop` after the Raft groups have closed.
+pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, peers_stop: &Stop) -> JoinSet<()> {
+    let Parts { rooms, context, bootstrap, engine, .. } = parts;
+    let Rooms { cluster, queues, .. } = rooms;
+    let directory = context.peers.directory();
+    let tasks = &rooms.tasks;
+    let mut running = JoinSet::new();
+
+    running.spawn(tasks.endless("peer listener", listener::serve(peer_server(parts), peer, peers_stop.clone())));
+    running.spawn(tasks.endless("heartbeats", send_heartbeats(parts)));
+    running.spawn(tasks.endless("peers' sync positions", memory::keep(directory.clone(), engine.clone())));
+    running.spawn(tasks.endless("survey", survey(rooms.clone())));
+    running.spawn(tasks.endless("health log", cluster.clone().log_health()));
+    running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
+    running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
+    running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone(), engine.clone())));
+    running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_members()));
+    running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
+    running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
+    running.spawn(tasks.endless("replica repair", Repairer::new(cluster.clone(), context.groups.clone()).run()));
+    running.spawn(tasks.endless("replica comparison", cluster.clone().compare_replicas()));
+    running.spawn(tasks.endless("leader balance", cluster.clone().keep_leaders()));
+    running.spawn(tasks.endless("exclusive queues", queues.clone().keep_owners()));
+    running.spawn(tasks.endless("operations", cluster.clone().run_operations()));
+    running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
+    running.spawn(tasks.endless("queue history", queues.clone().reclaim_history()));
+    running.spawn(tasks.endless("switches", rooms.access.clone().follow(engine.clone())));
+    running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
+    running.spawn(tasks.endless("subject links", rooms.subjects.clone().keep_links()));
+    running.spawn(tasks.endless("archiver", rooms.archiver.clone().keep_archive(stop.clone())));
+    running.spawn(tasks.endless("verdict", judge(rooms.clone(), context.groups.clone(), parts.on_failure)));
+    running.spawn(tasks.endless("disk use", measure_disk_use(rooms.clone())));
+    running.spawn(tasks.endless("disk quotas", measure_disk_quotas(rooms.clone())));
+    running.spawn(tasks.endless("tenants' queue history", reclaim_tenant_history(queues.clone())));
+    if !rooms.access.tokens().issuers().is_empty() {
+        running.spawn(tasks.endless("tokens", keep_tokens(rooms.access.clone(), engine.clone())));
+    }
+    running
+}
+
+async fn measure_disk_quotas(rooms: Rooms) {
+    rooms.measure_disk_quotas().await;
+}
+
+async fn judge(rooms: Rooms, groups: raft::RaftGroups, on_failure: OnFailure) {
+    Judge::new(&rooms, groups).run(on_failure).await;
+}
+
+fn peer_server(parts: &Parts) -> Arc<Server> {
+    let Parts { rooms, context, bootstrap, .. } = parts;
+    let services: Arc<dyn listener::Services> = Arc::new(NodeServices {
+        boot: context.boot,
+        groups: context.groups.clone(),
+        router: context.router.clone(),
+        rooms: rooms.clone(),
+        bootstrap: bootstrap.clone(),
+    });
+    context.peers.set_own_services(&services);
+
+    let budget_bytes = rooms.config().limits.peer_append_bytes;
+    Arc::new(Server {
+        directory: context.peers.directory().clone(),
+        services,
+        append_budget: Arc::new(Semaphore::new(budget_bytes)),
+        queue_budget: Arc::new(Semaphore::new(budget_bytes)),
+        snapshot_budget: Arc::new(Semaphore::new(budget_bytes)),
+        bootstrap_slots: Arc::new(Semaphore::new(listener::BOOTSTRAP_CONNECTIONS_MAX)),
+        append_budget_bytes: budget_bytes,
+        metrics: context.metrics.clone(),
+    })
+}
+
+fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
+    let rooms = parts.rooms.clone();
+    let closed = parts.closed.clone();
+
+    async move {
+        let directory = rooms.peers.directory();
+        let now = || Heartbeat {
+            boot: directory.boot(),
+            hears: None,
+            synced: directory.synced(),
+            image_version: rooms.image().version,
+            disk_ok: closed.borrow().is_none() && !rooms.is_disk_low(),
+            stopping: rooms.is_stopping(),
+            leads: None,
+            wall_ms: None,
+        };
+        let every = rooms.config().raft.node_heartbeat;
+        let disk_space = || rooms.disk_space();
+        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.clock(), every, now, disk_space).await;
+    }
+}
+
+/// Follows the image for members, their addresses, the storage level and the archive's settings.
+async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>, engine: Arc<dyn Engine>) {
+    let directory = rooms.peers.directory();
+    let mut image = rooms.image_watch();
+    loop {
+        let now = image.borrow_and_update().clone();
+        rooms.archiver.follow(&now);
+        directory.retire(now.retired.clone());
+        // An image from before this directory's registration is older than the members that the node got on joining.
+        let is_registered = now.nodes.get(&directory.node()).is_some_and(|me| me.store == directory.store());
+        if is_registered || planted::is(Bug::PositionOutlivesBoot) {
+            directory.update(Registry::of(&now));
+        }
+
+        let level = now.feature(STORAGE_VERSION);
+        let bootstrap = bootstrap.clone();
+        if level > directory.storage()
+            && let Err(error) = housekeeping(&engine, move |_| bootstrap.raise_storage(level)).await
+        {
+            tracing::error!(%error, "cannot record the new storage.version in the data directory");
+        }
+
+        if image.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Updates the in-sync replicas and the polled gauges. With thousands of partitions that is slow, and runs less often.
+async fn survey(rooms: Rooms) {
+    let mut took = Duration::ZERO;
+    loop {
+        sleep((took * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
+
+        let began = Instant::now();
+        rooms.cluster.update_in_sync();
+        rooms.cluster.sample_connections();
+        rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
+        rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
+        rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
+        rooms.groups.check_open_rows();
+        rooms.shares.sweep();
+        rooms.shares.open_unfetched();
+        took = began.elapsed();
+    }
+}
+
+/// Measures the size of the store, apart from the survey, because a hung disk blocks the measurement.
+async fn measure_disk_use(rooms: Rooms) {
+    loop {
+        let began = Instant::now();
+        rooms.measure_disk_use().await;
+        sleep((began.elapsed() * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
+    }
+}
+
+/// Checks the free space at a fixed rate, apart from the survey, because a disk can fill in seconds.
+async fn watch_disk(rooms: Rooms) {
+    loop {
+        sleep(SURVEY).await;
+        rooms.check_free_space();
+    }
+}

@@ -1,0 +1,127 @@
+//! A node's life in its cluster: finds the cluster, starts the actors, registers the node, and then waits for what
+//! would end it.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::{Command, Outcome};
+use model::level::Level;
+use node_base::Membership;
+use node_base::seams::Stop;
+use node_cluster::access::Permit;
+use node_cluster::bootstrap::Roster;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::sleep;
+
+use super::Error;
+use super::parts::Parts;
+use crate::actors::Tree;
+
+/// The delay between attempts to register this node.
+const REGISTER_RETRY: Duration = Duration::from_millis(200);
+
+/// Puts the actors into `tree` once they run. Fails the node if the store fails, a peer refuses the data folder for
+/// good, or the node cannot join.
+pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Stop, report: oneshot::Sender<Error>) {
+    let error = tokio::select! {
+        biased;
+        error = store_failure(&parts) => error,
+        reason = parts.context.peers.directory().condemned() => condemn(&parts, reason).await,
+        Err(error) = join(&parts, &tree, &stop) => error,
+    };
+
+    // The error goes first: `Node::failed` looks for it when the failure wakes it.
+    let reason = error.to_string();
+    let _node_is_gone = report.send(error);
+    parts.rooms.tasks.fail(reason);
+}
+
+/// Marks the data directory as unusable, and returns the error with which the node stops.
+async fn condemn(parts: &Parts, reason: String) -> Error {
+    let bootstrap = parts.bootstrap.clone();
+    match storage::engine::housekeeping(&parts.engine, move |_| bootstrap.condemn(&reason).map(|()| reason)).await {
+        Ok(reason) => Error::Storage(storage::Error::Condemned(reason)),
+        Err(error) => error.into(),
+    }
+}
+
+async fn store_failure(parts: &Parts) -> Error {
+    let mut closed = parts.closed.clone();
+    let why = closed.wait_for(Option::is_some).await.ok().and_then(|why| why.as_ref().map(ToString::to_string));
+    Error::StoreFailed(why.unwrap_or_else(|| "the commit thread exited".to_owned()))
+}
+
+async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<(), Error> {
+    let Parts { rooms, context, bootstrap, .. } = parts;
+    let tasks = &rooms.tasks;
+
+    let roster = bootstrap.settle().await.map_err(|error| Error::Bootstrap(error.to_string()))?;
+    tokio::spawn(tasks.finite("founding", until(stop.clone(), bootstrap.clone().tell_founders(roster.clone()))));
+    tokio::spawn(tasks.endless("compaction", until(stop.clone(), rooms.log.clone().compact())));
+
+    let started = Tree::start(context.clone(), roster.start(), rooms.config().storage.retention_check).await;
+    let started = started.map_err(|error| Error::Internal(format!("cannot start the controller replica: {error}")))?;
+    *tree.lock().await = Some(started);
+
+    register(parts, &roster).await;
+    if !roster.founders.is_empty() {
+        let raising = rooms.cluster.clone().begin_storage(context.peers.directory().storage());
+        tokio::spawn(tasks.finite("first storage level", until(stop.clone(), raising)));
+    }
+    Ok(())
+}
+
+/// Registers this node with the controller, retrying until the controller answers.
+async fn register(parts: &Parts, roster: &Roster) {
+    let Parts { rooms, bootstrap, membership, .. } = parts;
+
+    let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
+    let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
+    while founders > 0 && rooms.image().cluster_id.is_empty() {
+        if let Err(error) = rooms.cluster.control(Permit::node(found.clone())).await {
+            tracing::debug!(%error, "cannot set the cluster id yet; retrying");
+            sleep(REGISTER_RETRY).await;
+        }
+    }
+
+    let reply = loop {
+        match rooms.cluster.control(Permit::node(Command::RegisterNode(bootstrap.registration()))).await {
+            Ok(reply) => break reply,
+            Err(error) => tracing::debug!(%error, "this node is not registered yet"),
+        }
+        sleep(REGISTER_RETRY).await;
+    };
+    if let Outcome::Node(Err(refusal)) = reply.outcome {
+        tracing::error!(%refusal, "the controller rejected this node's registration");
+        membership.send_replace(Membership::Refused(refusal.to_string()));
+        return;
+    }
+
+    // The node serves no client before the cluster has adopted the initial credentials. The administrator already has
+    // the password, and clients take a rejected password as final.
+    let is_forming = founders > 0 && !rooms.image().settings.has(Level::V4);
+    if is_forming && !rooms.access.settings().initial_credentials.is_empty() {
+        Box::pin(rooms.cluster.clone().begin_storage(rooms.peers.directory().storage())).await;
+    }
+
+    // A member serves clients and stamps their records, which a slow clock would make look old.
+    if rooms.image().nodes.len() > 1 {
+        rooms.peers.first_heartbeat(Duration::ZERO).await;
+    }
+
+    tracing::info!(cluster = roster.cluster, "this node is a member of the cluster");
+    if rooms.config().seeds.is_empty() && rooms.image().nodes.len() > 1 {
+        tracing::warn!(
+            "no `seeds` are configured: if this node loses its data directory, it will bootstrap a separate cluster \
+             instead of rejoining this one"
+        );
+    }
+    membership.send_replace(Membership::Member);
+}
+
+async fn until(stop: Stop, work: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = stop.stopped() => {}
+        () = work => {}
+    }
+}

@@ -1,0 +1,238 @@
+//! The actions, guards and health findings of a migration, on one real node in paused time.
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::{Command, CreatePartitions, MorePartitions, NewTopic};
+use model::mirror::{MirrorChange, MirrorPhase, MirrorRefusal};
+use model::{PartitionIndex, TopicId};
+use node_base::PartitionRef;
+use node_base::seams::Clock;
+use node_cluster::access::{Caller, Permit};
+use node_cluster::log::AppendRequest;
+use node_delivery::mirrors::{MirrorError, MirrorStep, PlacedBatch};
+use node_services::migrations::{
+    self, JoiningTopic, Migration, MigrationAction, MigrationError, MigrationSource, NoteChange, PartitionStep,
+    ProgressRequest, RunReport, Side, StepResult,
+};
+use node_services::rooms::Rooms;
+use storage::engine::sim::SimDisk;
+use tokio::time::{Instant, sleep};
+use wire::compression::Compression;
+use wire::kafka::batch::{Batch, BatchBuilder};
+
+use super::tests::{serving, serving_with, settle};
+
+const NAME: &str = "old";
+const START: i64 = 1 << 33;
+/// The offsets of a mirror's records. There are gaps before, between and after them.
+pub(super) const OFFSETS: [i64; 2] = [START + 2, START + 7];
+pub(super) const END: i64 = START + 10;
+const ABORT: MigrationAction = MigrationAction::Abort { topics: None };
+const FINISH: MigrationAction = MigrationAction::Finish { force: false };
+
+async fn act(rooms: &Rooms, action: MigrationAction) -> Result<Option<Migration>, MigrationError> {
+    Box::pin(migrations::change(&rooms.cluster, &Caller::owner(), NAME, action.into())).await
+}
+
+async fn assert_refused(rooms: &Rooms, action: MigrationAction, reason: &str) {
+    let result = act(rooms, action).await;
+    assert!(matches!(&result, Err(MigrationError::Refused(text)) if text.contains(reason)), "{result:?}");
+}
+
+fn start(url: &str, identity: &str) -> MigrationAction {
+    MigrationAction::Start(MigrationSource { url: url.to_owned(), identity: identity.to_owned(), only: Vec::new() })
+}
+
+fn add(topic: &str) -> MigrationAction {
+    MigrationAction::Add(vec![JoiningTopic { name: topic.to_owned(), side: Side::Source }])
+}
+
+fn decide(topics: &[&str], side: Side) -> MigrationAction {
+    let topics = topics.iter().map(ToString::to_string).collect();
+    MigrationAction::Decide { topics, groups: vec!["billing".to_owned()], side, copies_back: true }
+}
+
+fn record(rooms: &Rooms) -> Migration {
+    Migration::clone(&rooms.image().settings.sections.migrations[NAME])
+}
+
+async fn step(rooms: &Rooms, topic: &str, partition: i32, step: MirrorStep) -> StepResult {
+    let body = migrations::encode_steps(&[PartitionStep { topic: topic.to_owned(), partition, step }]);
+    let steps = migrations::decode_steps(&body).unwrap();
+    Box::pin(migrations::steps(&rooms.cluster, &Caller::owner(), NAME, steps)).await.unwrap().remove(0)
+}
+
+async fn change(rooms: &Rooms, topic: &str, change: MirrorChange) -> StepResult {
+    step(rooms, topic, 0, MirrorStep::Change { epoch: record(rooms).epoch, change }).await
+}
+
+async fn progress(rooms: &Rooms, request: ProgressRequest) -> Result<(), MigrationError> {
+    Box::pin(migrations::progress(&rooms.cluster, &Caller::owner(), NAME, request)).await
+}
+
+async fn report(rooms: &Rooms, report: RunReport) {
+    progress(rooms, ProgressRequest { report: Some(report), ..ProgressRequest::default() }).await.unwrap();
+}
+
+async fn findings(rooms: &Rooms) -> Vec<&'static str> {
+    let findings = Box::pin(rooms.monitor.health()).await;
+    findings.iter().filter_map(|finding| finding.kind().name.strip_prefix("migration_")).collect()
+}
+
+fn batch(rooms: &Rooms, offset: i64) -> PlacedBatch {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(rooms.clock().wall_ms(), None, Some(b"order"));
+    let bytes = Batch::take(&mut builder.build().unwrap()).unwrap().placed(offset, 0);
+    PlacedBatch { bytes, ..PlacedBatch::default() }
+}
+
+/// Returns whether the topic accepts a client's record.
+async fn write(rooms: &Rooms, topic: &str, index: i32) -> bool {
+    let partition = PartitionRef { topic: rooms.image().topic(topic).unwrap().id, index: PartitionIndex(index) };
+    let batches = vec![batch(rooms, 0).bytes];
+    rooms.log.append(AppendRequest { partition, batches, begin: None, timeout: Duration::from_secs(3) }).await.is_ok()
+}
+
+async fn create(rooms: &Rooms, topic: &str) {
+    let new = NewTopic { partitions: 1, ..NewTopic::named(topic, TopicId([topic.as_bytes()[0]; 16])) };
+    rooms.cluster.create_topic(&Caller::owner(), new, false).await.unwrap();
+    settle().await;
+}
+
+async fn add_partition(rooms: &Rooms, topic: &str) {
+    let topics = vec![MorePartitions { topic: topic.to_owned(), count: 2, assignments: None }];
+    let more = Command::CreatePartitions(CreatePartitions { topics, validate_only: false });
+    rooms.cluster.control(Permit::node(more)).await.unwrap();
+    settle().await;
+}
+
+pub(super) async fn mirror(rooms: &Rooms, topic: &str) {
+    let epoch = act(rooms, start("kafka://old:9092", "one")).await.unwrap().unwrap().epoch;
+    create(rooms, topic).await;
+    act(rooms, add(topic)).await.unwrap();
+    change(rooms, topic, MirrorChange::Trim { before: START }).await.unwrap();
+    let batches = OFFSETS.map(|offset| batch(rooms, offset)).to_vec();
+    step(rooms, topic, 0, MirrorStep::Append { epoch, from: START, to: END, batches }).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_moves_as_a_whole_and_is_deleted_only_after_a_complete_rollback() {
+    let node = serving(SimDisk::new(1)).await;
+    let rooms = node.rooms();
+    let set = ["a", "b"];
+    mirror(rooms, "a").await;
+    mirror(rooms, "b").await;
+    change(rooms, "a", MirrorChange::Verified(END)).await.unwrap();
+    assert_refused(rooms, decide(&set, Side::Flotilla), "not verified").await;
+    assert_refused(rooms, FINISH, "read-only").await;
+    assert!(!write(rooms, "a", 0).await);
+    settle().await;
+    assert_eq!(findings(rooms).await, ["writes_refused", "running"]);
+    assert_eq!(record(rooms).group_side("billing"), Side::Source);
+
+    change(rooms, "b", MirrorChange::Verified(END)).await.unwrap();
+    for _repeated in 0..2 {
+        act(rooms, decide(&set, Side::Flotilla)).await.unwrap();
+        assert!(write(rooms, "a", 0).await);
+    }
+    assert_refused(rooms, ABORT, "was writable").await;
+    assert_refused(rooms, decide(&set, Side::Source), "cannot go").await;
+
+    act(rooms, decide(&set, Side::Returning)).await.unwrap();
+    assert!(!write(rooms, "a", 0).await);
+    change(rooms, "a", MirrorChange::CopiedBack(END + 1)).await.unwrap();
+    assert_refused(rooms, decide(&set, Side::Returned), "not been copied back").await;
+    assert_refused(rooms, ABORT, "was writable").await;
+
+    change(rooms, "a", MirrorChange::CopiedBack(END + 2)).await.unwrap();
+    act(rooms, decide(&set, Side::Returned)).await.unwrap();
+    assert_refused(rooms, decide(&set, Side::Flotilla), "cannot go").await;
+    assert_eq!(act(rooms, ABORT).await.unwrap(), None);
+    assert!(rooms.image().topic("a").is_none() && rooms.image().topic("jobs").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_partition_is_held_and_a_finished_topic_cannot_be_mirrored_again() {
+    let node = serving(SimDisk::new(1)).await;
+    let rooms = node.rooms();
+    mirror(rooms, "a").await;
+    change(rooms, "a", MirrorChange::Verified(END)).await.unwrap();
+    act(rooms, decide(&["a"], Side::Flotilla)).await.unwrap();
+
+    add_partition(rooms, "a").await;
+    act(rooms, MigrationAction::Align).await.unwrap();
+    let added = step(rooms, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap();
+    assert_eq!((added.phase, added.copied_back), (MirrorPhase::Open, Some(0)));
+
+    assert_eq!(act(rooms, FINISH).await.unwrap(), None);
+    assert!(findings(rooms).await.is_empty());
+    act(rooms, start("kafka://old:9092", "two")).await.unwrap();
+    assert_refused(rooms, add("a"), "never had a record").await;
+    act(rooms, ABORT).await.unwrap();
+    assert!(write(rooms, "a", 0).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_partition_of_a_mirror_rejects_writes_from_the_start() {
+    let node = serving(SimDisk::new(1)).await;
+    let rooms = node.rooms();
+    mirror(rooms, "a").await;
+    add_partition(rooms, "a").await;
+    assert!(!write(rooms, "a", 1).await);
+
+    act(rooms, MigrationAction::Align).await.unwrap();
+    assert_eq!(step(rooms, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap().phase, MirrorPhase::Copying);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_run_another_source_and_a_stale_note_change_nothing() {
+    let node = serving(SimDisk::new(1)).await;
+    let rooms = node.rooms();
+    mirror(rooms, "a").await;
+    let older = record(rooms).epoch;
+    let before = act(rooms, start("kafka://other:9092", "one")).await.unwrap().unwrap();
+
+    assert_refused(rooms, start("kafka://old:9092", "two"), "original source").await;
+    assert_refused(rooms, start("kafka://ann:secret@old:9092", "one"), "credentials").await;
+    assert!(matches!(change(rooms, "a", MirrorChange::Release).await, Err(MirrorError::Unsupported(_))));
+    let late = step(rooms, "a", 0, MirrorStep::Append { epoch: older, from: END, to: END + 1, batches: Vec::new() });
+    assert_eq!(late.await, Err(MirrorError::Refused(MirrorRefusal::Fenced { epoch: before.epoch })));
+
+    let notes = vec![NoteChange::set("x", Some("1".to_owned())), NoteChange::swap("y", Some("1".to_owned()), None)];
+    let stale = ProgressRequest { notes, ..ProgressRequest::default() };
+    assert!(matches!(progress(rooms, stale.clone()).await, Err(MigrationError::Conflict(_))));
+    let fenced = ProgressRequest { epoch: Some(older), ..stale };
+    assert!(matches!(progress(rooms, fenced).await, Err(MigrationError::Fenced(_))));
+    assert_eq!(record(rooms), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lag_is_unknown_without_a_recent_report() {
+    let node = serving_with(SimDisk::new(1), Arc::new(PausedClock(Instant::now()))).await;
+    let rooms = node.rooms();
+    let shows_lag = async || {
+        Box::pin(rooms.monitor.show_health()).await;
+        rooms.metrics().encode().contains("\nflotilla_migration_copy_back_lag{")
+    };
+    mirror(rooms, "a").await;
+    let problems = vec!["the source was truncated".to_owned()];
+    report(rooms, RunReport { lag_back: Some(3), problems, ..RunReport::default() }).await;
+    assert_eq!(findings(rooms).await, ["stopped", "running"]);
+    assert!(shows_lag().await);
+
+    sleep(Duration::from_secs(31)).await;
+    assert_eq!(findings(rooms).await, ["stopped", "unattended"]);
+    assert!(!shows_lag().await);
+}
+
+pub(super) struct PausedClock(pub(super) Instant);
+
+impl Clock for PausedClock {
+    fn wall_ms(&self) -> i64 {
+        1_800_000_000_000 + self.monotonic().as_millis() as i64
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}

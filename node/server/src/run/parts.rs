@@ -1,0 +1,163 @@
+//! Builds the parts of a node from the disk upwards: the store, the links to its peers, the Raft groups and the rooms.
+//! Starts no task but the store's.
+use std::sync::Arc;
+
+use model::controller::Image;
+use model::coordinator::Bounds;
+use model::{NodeId, StoreId};
+use node_base::config::{Config, Extras, OnFailure, hosts_of};
+use node_base::metrics::Metrics;
+use node_base::peer::Peers;
+use node_base::peer::clock::SharedClock;
+use node_base::peer::directory::Directory;
+use node_base::router::{AppendBudget, Router};
+use node_base::seams::{Seams, Stop};
+use node_base::tasks::Tasks;
+use node_base::{Base, Context, Membership, alarm_bytes};
+use node_cluster::access::{Access, Verifier};
+use node_cluster::bootstrap::Bootstrap;
+use node_services::rooms::Rooms;
+use tokio::sync::{Semaphore, watch};
+
+use super::{Addresses, Error};
+use crate::actors::OPENINGS;
+
+/// The open data folder.
+pub(super) struct Store {
+    pub engine: Arc<dyn storage::Engine>,
+    pub identity: storage::Identity,
+    /// The directory is marked as unusable, and is open only for a recheck.
+    pub is_marked: bool,
+    /// The partitions that this node led, after a clean shutdown.
+    led_at_shutdown: Option<raft::Terms>,
+    writer: storage::Writer,
+    pub reader: storage::Reader,
+}
+
+/// What the tasks of a node work with.
+pub(super) struct Parts {
+    pub rooms: Rooms,
+    pub context: Arc<Context>,
+    pub bootstrap: Arc<Bootstrap>,
+    pub engine: Arc<dyn storage::Engine>,
+    /// Says why the store takes no more writes.
+    pub closed: watch::Receiver<Option<storage::Closed>>,
+    pub membership: watch::Sender<Membership>,
+    pub on_failure: OnFailure,
+}
+
+pub(super) fn open_store(config: &Config, seams: &Seams, may_be_marked: bool) -> Result<Store, Error> {
+    let engine = seams.engine.open(&config.data, &config.storage)?;
+    let owner = storage::Owner { node: NodeId(config.node_id), cluster: config.cluster_id.clone() };
+    let (identity, is_marked) = match storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random())) {
+        Err(marked @ storage::Error::Condemned(_)) if may_be_marked => {
+            (storage::identity::read(engine.as_ref())?.ok_or(marked)?, true)
+        }
+        claimed => (claimed?, false),
+    };
+    // A recheck must write nothing. A marked directory has no such note, since its last run ended with an error.
+    let led_at_shutdown = if is_marked { None } else { storage::identity::take_clean_shutdown(engine.as_ref())? };
+
+    let options = storage::Options {
+        tail_bytes: config.limits.tail_cache_bytes,
+        aside_pauses: config.storage.old_reads_pause,
+        ..storage::Options::default()
+    };
+    let (writer, reader) = storage::open(engine.clone(), options)?;
+    Ok(Store { engine: writer.guard(engine), identity, is_marked, led_at_shutdown, writer, reader })
+}
+
+/// Recalls what the disk knows of the other nodes. Each link is dialled on its first use, and ends with `stop`.
+pub(super) fn connect_peers(
+    config: &Config,
+    seams: &Seams,
+    store: &Store,
+    tasks: &Tasks,
+    stop: &Stop,
+) -> Result<Arc<Peers>, Error> {
+    let engine = store.engine.as_ref();
+    let boot = rand::random();
+    let directory = Directory::new(NodeId(config.node_id), store.identity.store, boot)
+        .with_formats(seams.formats)
+        .with_disk(store.engine.clone())
+        .with_starts(storage::runs::start(engine, boot)?)
+        .with_secrets_of(&config.raft);
+    directory.recall(storage::peers::read(engine)?, storage::runs::read(engine)?);
+    if let Some(cluster) = &store.identity.cluster {
+        directory.set_cluster(cluster.clone());
+    }
+
+    Ok(Arc::new(Peers::new(Arc::new(directory), seams.net.clone(), tasks.clone(), stop.clone())))
+}
+
+pub(super) fn build_rooms(
+    config: Config,
+    extras: Extras,
+    seams: &Seams,
+    store: Store,
+    peers: Arc<Peers>,
+    tasks: &Tasks,
+    addresses: Addresses,
+) -> Result<Parts, Error> {
+    let Store { engine, led_at_shutdown, writer, reader, .. } = store;
+    let closed = writer.closed();
+    let node = NodeId(config.node_id);
+    let clock = Arc::new(SharedClock::new(seams.clock.clone()));
+    let leader_queue_bytes = extras.buffers.disk_queue.of(config.limits.append_bytes);
+    let reserve = Arc::new(raft::DiskReserve::new(alarm_bytes(config.storage.disk_free_bytes_min)));
+    let options = raft::Options {
+        reserve: reserve.clone(),
+        quiesce_after: Some(config.raft.quiesce_after).filter(|after| !after.is_zero()),
+        catch_up_bytes_per_second: config.raft.catch_up_bytes_per_second,
+        led_at_shutdown,
+        disk_queue_bytes_max: leader_queue_bytes.saturating_add(config.limits.peer_append_bytes),
+        ..raft::Options::default()
+    };
+    let fairness = options.fairness.clone();
+    let context = Arc::new(Context {
+        node,
+        store: peers.directory().store(),
+        boot: peers.directory().boot(),
+        metrics: Arc::new(Metrics::with_store(writer.stats())),
+        groups: raft::RaftGroups::new(options, writer, reader.clone(), peers.clone()),
+        router: Arc::new(Router::new(node, config.raft.node_dead_after)),
+        peers: peers.clone(),
+        budget: Arc::new(AppendBudget::new(config.limits.append_bytes)),
+        openings: Arc::new(Semaphore::new(OPENINGS)),
+        shard_bounds: Bounds { groups: config.limits.shard_groups_max, offsets: config.limits.shard_offsets_max },
+        clock: clock.clone(),
+        image: watch::Sender::new(Arc::<Image>::default()),
+        policies: Arc::default(),
+        suspensions: Default::default(),
+        tasks: tasks.clone(),
+    });
+
+    let membership = watch::Sender::new(Membership::Seeking("starting".to_owned()));
+    let base = Arc::new(Base {
+        config: config.clone(),
+        metrics: context.metrics.clone(),
+        clock,
+        router: context.router.clone(),
+        peers: peers.clone(),
+        reader,
+        budget: context.budget.clone(),
+        fairness,
+        reserve,
+        image: context.image.subscribe(),
+        membership: membership.subscribe(),
+        conditions: Default::default(),
+        policies: context.policies.clone(),
+        tasks: tasks.clone(),
+    });
+    let optional = extras.all_listeners();
+    let mut security = extras.security;
+    security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
+    let verifier = Verifier::load(extras.oauth, seams.engine.issuer_client(), engine.as_ref())?;
+    let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?, verifier)?;
+    let rooms = Rooms::new(base, &context, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
+
+    let bootstrap =
+        Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);
+    bootstrap.attach(rooms.cluster.clone());
+    Ok(Parts { rooms, context, bootstrap, engine, closed, membership, on_failure: extras.on_failure })
+}

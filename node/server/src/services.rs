@@ -1,0 +1,232 @@
+//! Dispatches requests to the rooms: those of other nodes, and the questions that this node asks itself.
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
+use model::named::Report;
+use model::{GroupId, NodeId};
+use node_base::peer::clock::ClockReport;
+use node_base::peer::hello::{Hello, Testimony};
+use node_base::peer::listener::Services;
+use node_base::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
+use node_base::peer::refusal::RemoteError;
+use node_base::router::{PeerState, Router};
+use node_base::rpc::cursors::ActiveConsumer;
+use node_base::rpc::questions::{Answered, Question};
+use node_base::rpc::subjects;
+use node_base::rpc::tools::{Request, Response};
+use node_cluster::ClientScope;
+use node_cluster::bootstrap::Bootstrap;
+use node_delivery::digest;
+use node_services::rooms::Rooms;
+
+/// The services of one node.
+pub struct NodeServices {
+    /// The boot id, which changes with every start of the node's process.
+    pub boot: u64,
+    pub groups: raft::RaftGroups,
+    /// Where heartbeats are noted.
+    pub router: Arc<Router>,
+    /// Carries out forwarded commands.
+    pub rooms: Rooms,
+    /// Founding and joining.
+    pub bootstrap: Arc<Bootstrap>,
+}
+
+impl Services for NodeServices {
+    fn raft(
+        &self,
+        from: NodeId,
+        group: GroupId,
+        request: raft::Frame,
+    ) -> BoxFuture<'static, Result<raft::Frame, RemoteError>> {
+        self.groups.handle(from, group, request).map(|done| done.map_err(RemoteError::failed)).boxed()
+    }
+
+    fn is_disk_backlogged(&self) -> bool {
+        self.groups.is_disk_backlogged()
+    }
+
+    fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
+        let rooms = self.rooms.clone();
+        async move { rooms.cluster.serve_control(command).await }.boxed()
+    }
+
+    fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
+        let rooms = self.rooms.clone();
+        async move { answer(&rooms, question).await }.boxed()
+    }
+
+    fn queue(
+        &self,
+        from: NodeId,
+        group: GroupId,
+        head: Bytes,
+        body: Vec<Bytes>,
+    ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
+        self.rooms.queues.serve_queue(from, group, head, body)
+    }
+
+    fn subjects(&self, from: NodeId, batch: subjects::Batch, part: &[u8]) -> subjects::Taken {
+        self.rooms.subjects.receive(from, batch, part)
+    }
+
+    fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>) {
+        let Heartbeat { boot, hears, image_version, synced: _, disk_ok, stopping, leads, wall_ms } = heartbeat;
+        let leads = leads.map(|leads| leads.into_iter().collect());
+        if let Some(smoothed_ms) = wall_ms {
+            let ahead_ms = outlook.as_ref().map_or(0, |outlook| outlook.machine_ahead_seconds.saturating_mul(1_000));
+            let machine_ms = smoothed_ms.saturating_add(ahead_ms);
+            self.rooms.clock().heard(from, ClockReport { smoothed_ms, machine_ms });
+        }
+        self.rooms.peers.note_heartbeat();
+
+        let slack = std::time::Duration::from_millis(outlook.as_ref().map_or(0, |outlook| outlook.slack_ms.into()));
+        if let Some(report) = outlook.as_ref().and_then(|outlook| outlook.progress.clone()) {
+            self.router.verdicts().record(from, report);
+        }
+        let disk = outlook.as_ref().and_then(|outlook| outlook.disk);
+        self.router.hears_of(from, outlook.map(|outlook| outlook.hears));
+        let hears_us = hears == Some(self.boot);
+        let reported = PeerState { boot, hears_us, disk_ok, disk, stopping, image_version, slack };
+        if self.router.heard(from, reported, leads) {
+            tracing::info!(node = from.0, "a node has restarted");
+        }
+    }
+
+    fn probe(&self) -> Bytes {
+        self.router.verdicts().report(self.router.node()).unwrap_or_default().encode()
+    }
+
+    fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Testimony>> {
+        let connector = self.rooms.peers.connector().clone();
+        async move { connector.inquire(&address).await }.boxed()
+    }
+
+    fn bootstrap(
+        &self,
+        from: Hello,
+        request: BootstrapRequest,
+    ) -> BoxFuture<'static, Result<BootstrapResponse, RemoteError>> {
+        let bootstrap = self.bootstrap.clone();
+        async move { bootstrap.answer(from, request).await.map_err(RemoteError::failed) }.boxed()
+    }
+}
+
+fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
+    let mut active = rooms.queues.delivery().reports().active_consumers_here(of);
+    for one in rooms.groups.active_members_here(of) {
+        active.push(ActiveConsumer { log: one.log, id: digest(&[one.group.as_bytes(), one.member.as_bytes()]) });
+    }
+    active
+}
+
+async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteError> {
+    let Rooms { cluster, groups, queues, .. } = rooms;
+    let reports = queues.delivery().reports();
+    Ok(match question {
+        Question::HandOver { group, to } => {
+            cluster.hand_over_here(group, to).await?;
+            Answered::HandedOver
+        }
+        Question::Quorum(group) => Answered::Quorum(cluster.quorum_here(group)?),
+        Question::Sizes => Answered::Sizes(cluster.sizes_here()),
+        Question::TenantSizes => Answered::Sizes(cluster.tenant_sizes_here()),
+        Question::Image(version) => {
+            cluster.await_image_here(version).await?;
+            Answered::Image
+        }
+        Question::State => Answered::State(cluster.state_here()),
+        Question::NearLimits => Answered::NearLimits(Report(rooms.monitor.near_limits_here())),
+        Question::Duplicates => Answered::Duplicates(Report(rooms.peers.directory().duplicates())),
+        Question::Migrations => Answered::Migrations(Report(node_services::monitor::migrations_here(cluster))),
+        Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
+        Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
+        Question::DiskContents => {
+            Answered::DiskContents(Report(rooms.reader.disk_usage().map_err(RemoteError::failed)?.into()))
+        }
+        Question::Connections => Answered::Connections(cluster.connections_here()),
+        Question::Publishers => Answered::Publishers(cluster.publishers_here()),
+        Question::Security => Answered::Security(Report(rooms.access.report_here())),
+        Question::CloseConnection { name, why } => {
+            Answered::Closed(cluster.close_connection_here(ClientScope::Amqp, &name, &why))
+        }
+        Question::Clients => Answered::Clients(Report(cluster.clients_here())),
+        Question::CloseClient { name, why } => {
+            Answered::Closed(cluster.close_connection_here(ClientScope::All, &name, &why))
+        }
+
+        Question::Backup(id, step) => rooms.backups.answer(id, step.0).await?,
+        Question::Recovery(question) => rooms.recovery.answer(question.0).await?,
+
+        Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
+        Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await.groups),
+        Question::ConsumerGroup(id) => {
+            Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(RemoteError::failed)?)
+        }
+        Question::CommittedTopics(shard) => {
+            Answered::CommittedTopics(groups.committed_topics_here(shard).await.map_err(RemoteError::failed)?)
+        }
+        Question::Rebalance { group, dry_run } => {
+            Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(RemoteError::failed)?)
+        }
+        Question::ShareGroup(group, change) => {
+            Answered::ShareGroup(Report(groups.share_group_here(group, change.0).await.map_err(RemoteError::failed)?))
+        }
+        Question::Transactions(question) => {
+            Answered::Transactions(Report(groups.answer_transactions(question.0).await.map_err(RemoteError::failed)?))
+        }
+
+        Question::Queues(only) => Answered::Queues(reports.stats_here(only)),
+        Question::Channels(queue) => Answered::Channels(reports.channels_here(queue)),
+        Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(rooms, log)),
+        Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
+        Question::HotKey(queue) => Answered::HotKey(Report(reports.hot_key_here(queue).await?)),
+        Question::ReachedBounds => Answered::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await)),
+        Question::Strings(log) => Answered::Strings(Report(queues.strings_state_here(log)?)),
+        Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
+
+        Question::NamedCursors(of) => Answered::NamedCursors(Report(reports.logs_led_here(&of.0).await)),
+        Question::CursorMessages { log, name, from, count } => {
+            Answered::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
+        }
+
+        Question::Archiver(question) => Answered::Archiver(Report(rooms.archiver.answer(question.0).await?)),
+
+        Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
+    })
+}
+
+async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, RemoteError> {
+    let Rooms { log, groups, queues, monitor, .. } = rooms;
+    Ok(match request {
+        Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
+        Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?.map(|record| record.view)),
+        Request::LabelledScan(scan) => Response::LabelledScan(Report(log.scan_here(scan).await?)),
+        Request::RawScan(scan) => Response::RawScan(node_cluster::log::raw_scan_here(log, scan).await?),
+        Request::Value { log: group, offset, from, count } => {
+            Response::Value(log.value_here(group, offset, from, count).await?)
+        }
+        Request::Append(group, batch) => {
+            Response::Appended(log.append_here(group, batch).await.map_err(RemoteError::failed)?)
+        }
+
+        Request::ResetGroup(group, offsets) => {
+            groups.reset_here(&group, offsets).await?;
+            Response::Done
+        }
+        Request::DeleteGroup(group) => {
+            groups.delete_here(&group).await?;
+            rooms.shares.follow_deletion(&group).await;
+            Response::Done
+        }
+
+        Request::Cursor { queue, from, count } => {
+            Response::Cursor(queues.delivery().reports().cursor_here(queue, from, count).await?)
+        }
+        Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.dead_letter_routes_here()),
+
+        Request::History(subject, span) => Response::History(monitor.series_here(&subject, span)),
+    })
+}

@@ -1,0 +1,16 @@
+//! The services that span several of the crates below, and the handles through which a protocol reaches all of them.
+//!
+//! - [`monitor`]: health findings, consumer lag and the history of metrics.
+//! - [`recovery`]: repairs the cluster after a majority is lost for good.
+//! - [`manifest`]: validates and applies the files of `flotilla apply`.
+//! - [`migrations`]: records which side of a migration from another broker is active.
+#![forbid(unsafe_code)]
+
+mod doors;
+pub mod manifest;
+pub mod migrations;
+pub mod monitor;
+pub mod recovery;
+pub mod rooms;
+
+pub use doors::{Door, DoorContext, Doors};

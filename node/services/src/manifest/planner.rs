@@ -1,0 +1,78 @@
+//! Collects the commands for a manifest. Invariant: the draft has accepted every command in the plan.
+
+use std::collections::BTreeSet;
+
+use model::controller::{Command, Image};
+use node_cluster::ConfigIntake;
+use node_cluster::access::Caller;
+use node_queues::{Declaration, Draft};
+
+use super::entry::{Entry, Rejection};
+use super::format::EntryKind;
+use super::plan::{Plan, Step, accepted};
+use super::report::EntryMessage;
+use crate::rooms::Rooms;
+
+pub struct Planner<'a> {
+    pub rooms: &'a Rooms,
+    pub caller: &'a Caller,
+    pub intake: ConfigIntake,
+    /// The image before the first entry.
+    pub original: Image,
+    /// Message deletion is judged against this image: the original, with the first topic configs of unused logs.
+    pub baseline: Image,
+    pub draft: Draft,
+    pub plan: Plan,
+    pub warnings: Vec<EntryMessage>,
+    /// Whether the nodes have confirmed that passwords are safe to store.
+    pub has_checked_peer_ports: bool,
+    labels: BTreeSet<String>,
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(rooms: &'a Rooms, caller: &'a Caller, draft: Draft, intake: ConfigIntake) -> Self {
+        Self {
+            rooms,
+            caller,
+            intake,
+            original: draft.image().clone(),
+            baseline: draft.image().clone(),
+            draft,
+            plan: Plan::default(),
+            warnings: Vec::new(),
+            has_checked_peer_ports: false,
+            labels: BTreeSet::new(),
+        }
+    }
+
+    /// Two entries for one object could undo each other in every run. ACLs and bindings only add up.
+    pub fn check_unique(&mut self, entry: &Entry<'_>) -> Result<(), Rejection> {
+        if matches!(entry.kind, EntryKind::Acl | EntryKind::Binding) || self.labels.insert(entry.label()) {
+            return Ok(());
+        }
+        Err(Rejection::new("another entry describes the same object: merge the two entries"))
+    }
+
+    /// Applies a command to the draft, without adding it to the plan.
+    pub fn try_command(&mut self, command: Command) -> Result<(), Rejection> {
+        accepted(self.draft.try_command(command))
+    }
+
+    pub fn add_step(&mut self, entry: &Entry<'_>, command: Command) -> Result<(), Rejection> {
+        self.try_command(command.clone())?;
+        self.push(entry, command);
+        Ok(())
+    }
+
+    /// Adds a step unless the object already exists as declared.
+    pub fn declare(&mut self, entry: &Entry<'_>, declaration: Declaration) -> Result<(), Rejection> {
+        if let Some(command) = self.draft.declare(declaration)? {
+            self.push(entry, Command::Topology(Box::new(command)));
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, entry: &Entry<'_>, command: Command) {
+        self.plan.steps.push(Step { kind: entry.kind, label: entry.label(), command });
+    }
+}

@@ -1,0 +1,184 @@
+//! Answers the questions of a recovery on a surviving node, and carries out its steps.
+//! Invariant: steps run one at a time, and only with the token of this node's newest freeze.
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::controller::recovery::{ForcedReplica, NodeSurvey, StoredReplica};
+use model::named::{Named, Report};
+use model::{GroupId, NodeId};
+use node_base::peer::refusal::RemoteError;
+use node_base::router::Liveness;
+use node_base::rpc::backups::Frames;
+use node_base::rpc::questions::Answered;
+use node_base::rpc::recovery::{RecoveryAnswer, RecoveryQuestion, RecoveryStep, ResolvedTransaction, StepReport};
+use node_base::rpc::requests::RecoveredMetadata;
+use node_base::{Context, SuspensionGuard};
+use tokio::time::{Instant, sleep};
+
+use super::{RETRY_INTERVAL, Recovery, reconcile};
+
+/// How long a survey waits to learn whether a silent node is only paused.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a survey waits for a damaged replica to repair itself, and how often it reads the disk meanwhile.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
+const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the controller may take to open with the recovered metadata.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(30);
+const SUPERSEDED: &str = "another recovery has started";
+
+pub(super) async fn answer(recovery: &Recovery, question: RecoveryQuestion) -> Result<Answered, RemoteError> {
+    let context = recovery.0.context.upgrade().ok_or_else(not_running)?;
+    let answer = match question {
+        RecoveryQuestion::Survey => RecoveryAnswer::Survey(survey(recovery, &context).await?),
+        RecoveryQuestion::Metadata => {
+            let metadata = raft::stored_metadata(&recovery.reader).await.map_err(RemoteError::failed)?;
+            return Ok(Answered::Frames(Some(Frames(metadata))));
+        }
+        RecoveryQuestion::Installation { token } => {
+            let offer = recovery.0.offer.lock().clone().filter(|offer| offer.token == token);
+            let offer = offer.ok_or_else(|| RemoteError::failed(SUPERSEDED))?;
+            return Ok(Answered::Installation(Named(offer.installation), Frames(offer.metadata)));
+        }
+        RecoveryQuestion::Ends => {
+            let record = context.groups.recovery_record().map_err(RemoteError::failed)?;
+            RecoveryAnswer::Ends(reconcile::recovered_ends(recovery, &record.forced).await)
+        }
+        RecoveryQuestion::Step { token, step } => {
+            RecoveryAnswer::Step(Box::pin(take_step(recovery, &context, token, step)).await?)
+        }
+    };
+    Ok(Answered::Recovery(Report(answer)))
+}
+
+async fn survey(recovery: &Recovery, context: &Context) -> Result<NodeSurvey, RemoteError> {
+    let heard = heard_nodes(recovery).await;
+    let mut replicas = stored_replicas(recovery).await.map_err(RemoteError::failed)?;
+    // A replica that fails to open is quarantined without a record on the disk.
+    for (group, replica) in &mut replicas {
+        replica.is_quarantined |= recovery.router.quarantined(*group).is_some();
+    }
+    let record = context.groups.recovery_record().map_err(RemoteError::failed)?;
+    Ok(NodeSurvey { heard, replicas, record })
+}
+
+/// The replicas on the disk. If the read finds damage in a running replica, this function waits for the repair: the
+/// controller and the shards are rewritten from memory (ADR 067), and a partition stores its state past the damage.
+async fn stored_replicas(recovery: &Recovery) -> io::Result<BTreeMap<GroupId, StoredReplica>> {
+    let is_running = |group: GroupId| recovery.router.raft(group).is_some_and(|raft| raft.quarantined().is_none());
+    let deadline = Instant::now() + REPAIR_TIMEOUT;
+    loop {
+        let replicas = raft::stored_replicas(&recovery.reader).await?;
+        let awaits_repair = replicas.iter().any(|(group, replica)| replica.is_quarantined && is_running(*group));
+        if !awaits_repair || Instant::now() >= deadline {
+            return Ok(replicas);
+        }
+        sleep(REPAIR_CHECK_INTERVAL).await;
+    }
+}
+
+/// The nodes that may be running.
+async fn heard_nodes(recovery: &Recovery) -> BTreeSet<NodeId> {
+    // A node that has just started has not loaded its metadata yet.
+    let image = raft::stored_image(&recovery.reader).await.unwrap_or_else(|_| recovery.image());
+    // A node that was turned off a moment ago still counts as alive.
+    sleep(recovery.config.raft.node_dead_after.min(SILENCE_TIMEOUT / 2)).await;
+
+    let deadline = Instant::now() + SILENCE_TIMEOUT;
+    loop {
+        let mut heard = recovery.router.heard_nodes();
+        heard.extend(image.nodes.keys().copied());
+        heard.retain(|node| !matches!(recovery.router.liveness(*node), Liveness::Missing | Liveness::Ended));
+        if heard.iter().all(|node| recovery.is_alive(*node)) || Instant::now() >= deadline {
+            return heard;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn take_step(
+    recovery: &Recovery,
+    context: &Context,
+    token: u64,
+    step: RecoveryStep,
+) -> Result<StepReport, RemoteError> {
+    let _one_step = recovery.0.stepping.lock().await;
+    let record = context.groups.recovery_record().map_err(RemoteError::failed)?;
+    if step != RecoveryStep::Freeze && record.token != Some(token) {
+        return Err(RemoteError::failed(SUPERSEDED));
+    }
+
+    let mut report = StepReport::default();
+    match step {
+        RecoveryStep::Freeze => {
+            let _suspended = suspend(context, GroupId::CONTROLLER).await?;
+            context.groups.freeze_controller(token).await.map_err(RemoteError::failed)?;
+            tracing::warn!("a recovery has frozen the controller replica");
+        }
+        RecoveryStep::Install { coordinator } => install(recovery, context, token, coordinator).await?,
+        RecoveryStep::Prepare => reconcile::before_forcing(recovery, &record.forced, &mut report).await,
+        RecoveryStep::Force(replicas) => {
+            let mut forcing = Vec::new();
+            for forced in replicas {
+                forcing.push(force(recovery, context, forced));
+            }
+            for aborted in join_all(forcing).await {
+                report.transactions.extend(aborted?.into_iter().map(ResolvedTransaction::aborted));
+            }
+        }
+        RecoveryStep::Reconcile => reconcile::after_forcing(recovery, &record.forced, &mut report).await,
+        RecoveryStep::Finish => context.groups.finish_recovery().await.map_err(RemoteError::failed)?,
+    }
+
+    // The response may be lost, and a repeated step finds nothing left to report.
+    for offset in &report.offsets {
+        tracing::warn!(?offset, "a recovery has moved a committed offset back");
+    }
+    for transaction in &report.transactions {
+        tracing::warn!(?transaction, "a recovery has ended a transaction");
+    }
+    Ok(report)
+}
+
+async fn install(recovery: &Recovery, context: &Context, token: u64, coordinator: NodeId) -> Result<(), RemoteError> {
+    let fetched = recovery.ask_survivor(coordinator, RecoveredMetadata { token }).await;
+    let (installation, metadata) = fetched.map_err(RemoteError::failed)?;
+    let image = raft::decode_metadata(&metadata).map_err(RemoteError::failed)?;
+    let registered = image.nodes.get(&context.node).filter(|me| me.store == context.store);
+    let replica = registered.ok_or_else(|| RemoteError::failed("the metadata does not list this node"))?.controller();
+
+    let suspended = suspend(context, GroupId::CONTROLLER).await?;
+    context.groups.install_metadata(replica, installation, metadata).await.map_err(RemoteError::failed)?;
+    drop(suspended);
+    tracing::warn!(version = image.version, "installed the recovered metadata");
+
+    recovery.catch_up(image.version, Instant::now() + REOPEN_TIMEOUT).await.map_err(RemoteError::failed)
+}
+
+/// Returns the transactional ids whose open transactions were aborted.
+async fn force(recovery: &Recovery, context: &Context, forced: ForcedReplica) -> Result<Vec<String>, RemoteError> {
+    let ForcedReplica { group, replica, term } = forced;
+    let image = recovery.image();
+    // The topic can be deleted as soon as the controller works again.
+    let Some((topic, index)) = image.partition_of_group(group) else { return Ok(Vec::new()) };
+    let name = format!("{}-{index}", topic.name);
+    if image.placed(group).and_then(|placed| placed.replica_on(context.node)) != Some(replica) {
+        return Err(RemoteError::failed(format!("the replicas of {name} have changed")));
+    }
+
+    let kind = if topic.is_internal() { raft::Kind::Coordinator } else { raft::Kind::Partition };
+    let _suspended = suspend(context, group).await?;
+    let result = context.groups.force(forced, kind).await;
+    let aborted = result.map_err(|error| RemoteError::failed(format!("{name}: {error}")))?;
+    tracing::warn!(group = group.0, partition = %name, term, "a recovery has made this replica the only voter");
+    Ok(aborted)
+}
+
+async fn suspend(context: &Context, group: GroupId) -> Result<SuspensionGuard<'_>, RemoteError> {
+    context.suspensions.suspend(group).await.ok_or_else(not_running)
+}
+
+fn not_running() -> RemoteError {
+    RemoteError::failed("the node is starting or stopping")
+}

@@ -1,0 +1,319 @@
+//! HTTP requests to the admin port, of the first node in a list that serves. Bodies are bounded; no redirects.
+//! Invariant: a request is sent to one node only, so a change is never made twice.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use node_admin::{INCOMPLETE, Problem};
+use node_client::connect_hint;
+use node_cluster::access::AccessError;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::{credentials, output};
+
+const LOGIN_HINT: &str =
+    "authenticate with --user, or with --token-file and the admin.token file in a node's data directory";
+const TOKEN_HINT: &str = "until the node reaches a quorum, it accepts only its node token: on the node's machine, \
+    use --token-file with the admin.token file in the data directory";
+/// The exit code of a list that may lack rows.
+const EXIT_INCOMPLETE: u8 = 3;
+const DEFAULT_PORT: u16 = 9640;
+const DEADLINE: Duration = Duration::from_secs(5);
+/// A change may wait for an election.
+const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
+/// A download waits for a disk that serves producers first.
+const DOWNLOAD_DEADLINE: Duration = Duration::from_secs(60);
+/// Thousands of new queues elect their leaders a few at a time.
+const BULK_DEADLINE: Duration = Duration::from_secs(15 * 60);
+/// A piece of a backup may hold a snapshot and an entry.
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+struct Body {
+    content_type: &'static str,
+    bytes: Bytes,
+}
+
+pub struct Response {
+    pub status: u16,
+    pub body: String,
+    /// What the list in the body lacks, in the node's words.
+    pub lacks: Option<String>,
+}
+
+/// The node refuses the login or the user's rights, so another try is in vain.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotAllowed(String);
+
+/// The node has not reached a majority since its start, and so judges no login but a token.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotCaughtUp(String);
+
+/// No complete response arrived from the admin port.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unreachable(String);
+
+impl Response {
+    /// The body as JSON, if the status is 200.
+    pub fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
+        ensure!(!matches!(self.status, 401 | 403), NotAllowed(failure(self.status, &self.body)));
+        ensure!(!is_unsure(self.status, &self.body), NotCaughtUp(failure(self.status, &self.body)));
+        ensure!(self.status == 200, failure(self.status, &self.body));
+        serde_json::from_str(&self.body).context("the response does not contain the expected JSON")
+    }
+
+    /// Says what the list lacks, if anything, and returns the exit code of its command.
+    pub fn warn_of_lack(&self) -> ExitCode {
+        let Some(lacks) = &self.lacks else { return ExitCode::SUCCESS };
+        output::warn(format!("{lacks}; see `flotilla cluster health`"));
+        ExitCode::from(EXIT_INCOMPLETE)
+    }
+}
+
+/// Other refusals have the same status, so the words decide.
+fn is_unsure(status: u16, body: &str) -> bool {
+    status == 503 && body.contains(&AccessError::Unsure.to_string())
+}
+
+fn failure(status: u16, body: &str) -> String {
+    match serde_json::from_str::<Problem>(body) {
+        Ok(problem) if status == 401 => format!("{problem}\n{LOGIN_HINT}"),
+        Ok(problem) if is_unsure(status, body) => format!("{problem}\n{TOKEN_HINT}"),
+        Ok(problem) => problem.to_string(),
+        Err(_) => format!("HTTP status {status}: {}", body.trim()),
+    }
+}
+
+/// Escapes text for use as one segment of a path.
+pub fn segment(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// Gets `path` from `address`: one `host:port` or several with commas, with or without a scheme.
+pub async fn get(address: &str, path: &str) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::GET, path, None).await
+}
+
+/// Gets the bytes of `path`; `None` if the node says that they are gone.
+pub async fn download(address: &str, path: &str) -> anyhow::Result<Option<Bytes>> {
+    let response = request(&choose(address).await?, Method::GET, path, None, DOWNLOAD_DEADLINE).await?;
+    match (response.status().as_u16(), response.into_body()) {
+        (200, bytes) => Ok(Some(bytes)),
+        (410, _) => Ok(None),
+        (status, bytes) => bail!(failure(status, &String::from_utf8_lossy(&bytes))),
+    }
+}
+
+/// Sends `body` as JSON to `path`.
+pub async fn post(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::POST, path, Some(body)).await
+}
+
+/// Sends a request whose duration grows with the size of the cluster or of `body`. Without a body, it is a GET.
+pub async fn bulk(address: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
+    let (method, within) =
+        if body.is_some() { (Method::POST, BULK_DEADLINE) } else { (Method::GET, DOWNLOAD_DEADLINE) };
+    send_within(&choose(address).await?, method, path, body, within).await
+}
+
+/// Posts `bytes` to the node at `host`.
+pub async fn upload(host: &str, path: &str, bytes: Bytes) -> anyhow::Result<Response> {
+    let body = Body { content_type: "application/octet-stream", bytes };
+    request(host, Method::POST, path, Some(body), CHANGE_DEADLINE).await.map(as_text)
+}
+
+/// Puts `body` as JSON at `path`.
+pub async fn put(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::PUT, path, Some(body)).await
+}
+
+/// Sends DELETE to `path`, with options in `body`.
+pub async fn delete(address: &str, path: &str, body: &Value) -> anyhow::Result<Response> {
+    send(&choose(address).await?, Method::DELETE, path, Some(body)).await
+}
+
+/// The `host:port` of the first node in the list that is ready, or else of the first that answers.
+pub async fn choose(list: &str) -> anyhow::Result<String> {
+    let addresses = parse(list)?;
+    if let [Address { host_port, cluster: None }] = &addresses[..] {
+        return Ok(host_port.clone());
+    }
+    let mut unready = None;
+    let mut failures = String::new();
+    for address in addresses {
+        match address.is_ready().await {
+            Ok(true) => return Ok(address.host_port),
+            Ok(false) => unready = unready.or(Some(address.host_port)),
+            Err(error) => failures += &format!("\n  {error:#}"),
+        }
+    }
+    unready.ok_or_else(|| anyhow::Error::new(Unreachable(format!("no node is reachable{failures}"))))
+}
+
+/// One entry of a list. With `#ID` at its end it counts only while the node there belongs to that cluster.
+pub struct Address {
+    /// Without a scheme.
+    pub host_port: String,
+    cluster: Option<String>,
+}
+
+/// Reads a list of admin addresses.
+pub fn parse(list: &str) -> anyhow::Result<Vec<Address>> {
+    let list = credentials::admin_list(list);
+    let entries: Vec<&str> = list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
+    ensure!(!entries.is_empty(), "the admin address is empty: specify an address such as 127.0.0.1:{DEFAULT_PORT}");
+    entries.into_iter().map(Address::parse).collect()
+}
+
+impl Address {
+    fn parse(entry: &str) -> anyhow::Result<Self> {
+        let (url, cluster) = entry.split_once('#').map_or((entry, None), |(url, id)| (url, Some(id.to_owned())));
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let host = rest.trim_end_matches('/');
+        match scheme.to_ascii_lowercase().as_str() {
+            "http" | "https" => {}
+            _ => bail!("the admin address must use http or https, not {scheme}; the default port is {DEFAULT_PORT}"),
+        }
+        ensure!(
+            !host.contains(['/', '@', ' ']),
+            "an admin address must be host:port, without path or user; separate several addresses with commas"
+        );
+        ensure!(host.parse::<u16>().is_err(), "the admin address {host} has no host: did you mean 127.0.0.1:{host}?");
+        let has_port = host.contains(':') && !host.ends_with(']');
+        Ok(Self { host_port: if has_port { host.to_owned() } else { format!("{host}:{DEFAULT_PORT}") }, cluster })
+    }
+
+    async fn is_ready(&self) -> anyhow::Result<bool> {
+        let host = &self.host_port;
+        if let Some(id) = &self.cluster {
+            let cluster: Value = send(host, Method::GET, "/v1/cluster", None).await?.json()?;
+            ensure!(cluster["cluster_id"] == *id, "{} belongs to another cluster", url(host));
+        }
+        Ok(send(host, Method::GET, "/readyz", None).await?.status == 200)
+    }
+}
+
+fn url(host: &str) -> String {
+    format!("{}://{host}", if credentials::for_admin(host).tls.is_some() { "https" } else { "http" })
+}
+
+async fn send(host: &str, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
+    let within = if method == Method::GET { DEADLINE } else { CHANGE_DEADLINE };
+    send_within(host, method, path, body, within).await
+}
+
+async fn send_within(
+    host: &str,
+    method: Method,
+    path: &str,
+    body: Option<&Value>,
+    within: Duration,
+) -> anyhow::Result<Response> {
+    let body = body.map(|body| Body { content_type: "application/json", bytes: body.to_string().into() });
+    request(host, method, path, body, within).await.map(as_text)
+}
+
+fn as_text(response: hyper::Response<Bytes>) -> Response {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let lacks = response.headers().get(INCOMPLETE).map(|lacks| text(lacks.as_bytes()));
+    Response { status: response.status().as_u16(), body: text(response.body()), lacks }
+}
+
+async fn request(
+    host: &str,
+    method: Method,
+    path: &str,
+    body: Option<Body>,
+    within: Duration,
+) -> anyhow::Result<hyper::Response<Bytes>> {
+    ensure!(!has_empty_name(path), "a name is empty: if you used a shell variable, check that it is set");
+    let request = Request::builder().method(method).uri(path).header(HOST, host).header(CONNECTION, "close");
+    let request = credentials::authorization(host)
+        .into_iter()
+        .fold(request, |request, login| request.header(AUTHORIZATION, login));
+    let request = match body {
+        Some(body) => request.header(CONTENT_TYPE, body.content_type).body(Full::new(body.bytes)),
+        None => request.body(Full::default()),
+    };
+    let request = request.with_context(|| format!("{}{path} is not a valid URL", url(host)))?;
+    let response = tokio::time::timeout(within, Box::pin(exchange(host, request))).await;
+    let response = response.map_err(|_| Unreachable(format!("{}{path}: no response within {within:?}", url(host))))?;
+    response.map_err(|error| anyhow::Error::new(Unreachable(format!("{error:#}"))))
+}
+
+/// Such a path has no route, or the route of something else.
+fn has_empty_name(path: &str) -> bool {
+    let path = path.split_once('?').map_or(path, |(path, _query)| path);
+    path.ends_with('/') || path.contains("//")
+}
+
+async fn exchange(host: &str, request: Request<Full<Bytes>>) -> anyhow::Result<hyper::Response<Bytes>> {
+    let stream = credentials::for_admin(host).dial(host).await.map_err(|cause| {
+        let hint = connect_hint(&cause);
+        anyhow!(cause).context(format!("cannot connect to {}{hint}", url(host)))
+    })?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // The task ends when the response is read or dropped.
+    tokio::spawn(connection);
+    let response = sender.send_request(request).await.map_err(|error| {
+        anyhow!(
+            "{host} sent no HTTP response ({error}): is it a Kafka, AMQP or peer port? The admin port is \
+             {DEFAULT_PORT} by default"
+        )
+    })?;
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| anyhow!("the response from {} is incomplete: {error}", url(host)))?;
+    Ok(hyper::Response::from_parts(head, body.to_bytes()))
+}
+
+/// The list at `path`, if the node returns it.
+pub async fn listed<T: serde::de::DeserializeOwned>(address: &str, path: &str) -> Option<Vec<T>> {
+    get(address, path).await.ok()?.json().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::seq::IndexedRandom;
+    use rand::{SeedableRng, rngs::StdRng};
+
+    use super::*;
+
+    #[test]
+    fn any_name_is_one_segment() {
+        assert_eq!(segment("a-Z.0_~"), "a-Z.0_~");
+        assert_eq!(segment("a/b c%ü"), "a%2Fb%20c%25%C3%BC");
+    }
+
+    #[test]
+    fn an_empty_name_is_found_anywhere_in_a_path() {
+        assert!(["/v1/groups/", "/v1/groups//rebalance", "/v1/cursors/t/?vhost=%2F"].into_iter().all(has_empty_name));
+        assert!(!["/v1/groups", "/v1/vhosts/%2F", "/v1/queues?name=&vhost=/"].into_iter().any(has_empty_name));
+    }
+
+    #[test]
+    fn every_spelling_of_a_list_gives_its_addresses() {
+        let mut dice = StdRng::seed_from_u64(1);
+        let mut any = |choices: &[&'static str]| *choices.choose(&mut dice).unwrap();
+        for _ in 0..200 {
+            let hosts = [(); 3].map(|()| any(&["node-1", "10.0.0.1", "[::1]"]));
+            let spelt = hosts.map(|host| {
+                [any(&["", " http://", "HTTP://"]), host, any(&["", ":9640"]), any(&["", "/", "#id", "\r", ","])]
+                    .concat()
+            });
+            let read: Vec<String> = parse(&spelt.join(",")).unwrap().into_iter().map(|one| one.host_port).collect();
+            assert_eq!(read, hosts.map(|host| format!("{host}:9640")), "{spelt:?}");
+        }
+    }
+}
