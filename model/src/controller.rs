@@ -40,13 +40,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::{At, Effect};
 use crate::check;
+use crate::controller::topology::streams;
 use crate::named::Named;
 use crate::partition::Out;
 pub use configs::{
     AlterConfigs, ConfigChange, ConfigOp, ConfigResource, IncrementalAlterConfigs, IncrementalChange, OpKind,
 };
-pub use describe::{Described, Source, Synonym};
+pub use describe::{Described, EffectiveConfigs, Source, Synonym};
 pub use features::{FEATURES, Feature, FeatureUpdate, FirstLevel, STORAGE_VERSION, UpdateFeatures};
+pub use growth::MetadataSize;
 pub use image::{Image, Node, Snapshot, Topic};
 pub use journal::Changed;
 use migrations::MigrationCommand;
@@ -211,7 +213,7 @@ impl ControllerMachine {
         let before = self.image.version;
         let mut draft = (*self.image).clone();
         let dry = command.is_dry();
-        let (changed, outcome) = draft.apply(command, at.leader_ts);
+        let (changed, outcome) = apply(&mut draft, command, at.leader_ts);
         if changed && !dry {
             draft.version += 1;
             draft.check_indexes();
@@ -267,7 +269,7 @@ impl Command {
     /// Applies the command to a private copy of the image, to learn what the controller would do.
     pub fn try_on(self, draft: &mut Image) -> Outcome {
         match draft.require(self.level()) {
-            Ok(()) => draft.apply(self, 0).1,
+            Ok(()) => apply(draft, self, 0).1,
             Err(too_low) => self.refused(&too_low.to_string()),
         }
     }
@@ -289,54 +291,52 @@ impl Command {
     }
 }
 
-impl Image {
-    /// Applies a command to this draft; tells whether anything changed.
-    fn apply(&mut self, command: Command, now_ms: i64) -> (bool, Outcome) {
-        match command {
-            Command::Found { cluster_id, founders } => {
-                let (changed, name) = self.found(cluster_id, founders);
-                (changed, Outcome::Cluster(name))
-            }
-            Command::RegisterNode(registration) => self.register_node(registration),
-            Command::UpdateNode(registration) => self.update_node(registration),
-            Command::CreateTopics(create) => self.place(Placing::CreateTopics(create), &Terms::default()),
-            Command::CreatePartitions(create) => self.place(Placing::CreatePartitions(create), &Terms::default()),
-            Command::Topology(command) => self.place(Placing::Topology(command), &Terms::default()),
-            Command::Place { terms, what } => self.place(what, &terms),
-            Command::DeleteTopics(delete) => any_ok(self.delete_topics(delete), Outcome::Deleted),
-            Command::AlterConfigs(alter) => any_ok(self.alter_configs(alter, now_ms), Outcome::Each),
-            Command::IncrementalAlterConfigs(alter) => {
-                any_ok(self.incremental_alter_configs(alter, now_ms), Outcome::Each)
-            }
-            Command::UpdateFeatures(update) => any_ok(self.update_features(update, false), Outcome::Each),
-            Command::Upgrade(update) => any_ok(self.update_features(update, true), Outcome::Each),
-            Command::Begin(Named(first)) => (self.begin(first), Outcome::Each(vec![Ok(())])),
-            Command::Secure(Named(changes)) => any_ok(self.secure(changes), Outcome::Each),
-            Command::SwitchStreams(Named(switch)) => (self.switch_streams(switch), Outcome::Each(vec![Ok(())])),
-            Command::SetArchive(Named(settings)) => (self.set_archive(settings), Outcome::Each(vec![Ok(())])),
-            Command::SetQuotas(Named(changes)) => any_ok(self.set_quotas(changes), Outcome::Each),
-            Command::Migrate(Named(command)) => any_ok(vec![command.apply(self, now_ms)], Outcome::Each),
-            Command::ReportReplicas(report) => (self.report_replicas(&report), Outcome::Each(vec![Ok(())])),
-            Command::Operate(operate) => {
-                let result = self.operate(operate, now_ms);
-                (result.is_ok(), Outcome::Operation(result))
-            }
-            Command::AllocateProducerIds(allocate) => {
-                let block = self.allocate_producer_ids(allocate);
-                (block.is_ok(), Outcome::ProducerIds(block))
-            }
+/// Applies a command to this draft; tells whether anything changed.
+fn apply(image: &mut Image, command: Command, now_ms: i64) -> (bool, Outcome) {
+    match command {
+        Command::Found { cluster_id, founders } => {
+            let (changed, name) = nodes::found(image, cluster_id, founders);
+            (changed, Outcome::Cluster(name))
+        }
+        Command::RegisterNode(registration) => nodes::register_node(image, registration),
+        Command::UpdateNode(registration) => nodes::update_node(image, registration),
+        Command::CreateTopics(create) => place(image, Placing::CreateTopics(create), &Terms::default()),
+        Command::CreatePartitions(create) => place(image, Placing::CreatePartitions(create), &Terms::default()),
+        Command::Topology(command) => place(image, Placing::Topology(command), &Terms::default()),
+        Command::Place { terms, what } => place(image, what, &terms),
+        Command::DeleteTopics(delete) => any_ok(topics::delete_topics(image, delete), Outcome::Deleted),
+        Command::AlterConfigs(alter) => any_ok(configs::alter_configs(image, alter, now_ms), Outcome::Each),
+        Command::IncrementalAlterConfigs(alter) => {
+            any_ok(configs::incremental_alter_configs(image, alter, now_ms), Outcome::Each)
+        }
+        Command::UpdateFeatures(update) => any_ok(features::update_features(image, update, false), Outcome::Each),
+        Command::Upgrade(update) => any_ok(features::update_features(image, update, true), Outcome::Each),
+        Command::Begin(Named(first)) => (features::begin(image, first), Outcome::Each(vec![Ok(())])),
+        Command::Secure(Named(changes)) => any_ok(security::secure(image, changes), Outcome::Each),
+        Command::SwitchStreams(Named(switch)) => (streams::switch_streams(image, switch), Outcome::Each(vec![Ok(())])),
+        Command::SetArchive(Named(settings)) => (sections::set_archive(image, settings), Outcome::Each(vec![Ok(())])),
+        Command::SetQuotas(Named(changes)) => any_ok(quotas::set_quotas(image, changes), Outcome::Each),
+        Command::Migrate(Named(command)) => any_ok(vec![command.apply(image, now_ms)], Outcome::Each),
+        Command::ReportReplicas(report) => (replicas::report_replicas(image, &report), Outcome::Each(vec![Ok(())])),
+        Command::Operate(operate) => {
+            let result = operations::operate(image, operate, now_ms);
+            (result.is_ok(), Outcome::Operation(result))
+        }
+        Command::AllocateProducerIds(allocate) => {
+            let block = producer_ids::allocate_producer_ids(image, allocate);
+            (block.is_ok(), Outcome::ProducerIds(block))
         }
     }
+}
 
-    fn place(&mut self, what: Placing, terms: &Terms) -> (bool, Outcome) {
-        match what {
-            Placing::CreateTopics(create) => any_ok(self.create_topics(create, terms), Outcome::Created),
-            Placing::CreatePartitions(create) => any_ok(self.create_partitions(create, terms), Outcome::Each),
-            Placing::ReplaceStore(registration) => self.replace_store(registration, terms),
-            Placing::RemoveNode(node) => self.remove_node(node, terms),
-            Placing::AlterReplicas(alter) => any_ok(self.alter_replicas(alter, terms), Outcome::Each),
-            Placing::Topology(command) => self.change_topology(*command, terms),
-        }
+fn place(image: &mut Image, what: Placing, terms: &Terms) -> (bool, Outcome) {
+    match what {
+        Placing::CreateTopics(create) => any_ok(topics::create_topics(image, create, terms), Outcome::Created),
+        Placing::CreatePartitions(create) => any_ok(partitions::create_partitions(image, create, terms), Outcome::Each),
+        Placing::ReplaceStore(registration) => nodes::replace_store(image, registration, terms),
+        Placing::RemoveNode(node) => retired::remove_node(image, node, terms),
+        Placing::AlterReplicas(alter) => any_ok(replicas::alter_replicas(image, alter, terms), Outcome::Each),
+        Placing::Topology(command) => topology::change_topology(image, *command, terms),
     }
 }
 

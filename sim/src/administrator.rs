@@ -74,11 +74,11 @@ impl Change {
                     changes.push(SecurityChange::AddAcl(allowing(new, Operation::All, Kind::TransactionalId, ANY)));
                 }
             }
-            cluster.secure_all(&owner, changes).await?;
+            cluster.security().secure_all(&owner, changes).await?;
         } else if let Self::Remove(old) = self {
-            cluster.secure_one(&owner, SecurityChange::RemoveUser(old.name())).await?;
+            cluster.security().secure_one(&owner, SecurityChange::RemoveUser(old.name())).await?;
         } else {
-            cluster.set_switch(&owner, SecuritySwitch::Login, SwitchChange::Forced).await?;
+            cluster.security().set_switch(&owner, SecuritySwitch::Login, SwitchChange::Forced).await?;
         }
         Ok(rooms.image().version)
     }

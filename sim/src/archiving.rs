@@ -273,7 +273,7 @@ async fn ask_for_point(rooms: Rooms, keep: Duration) -> Option<StoredPoint> {
     let settings = ArchiveSettings { is_on: true, every_ms: EVERY_MS, keep_ms: keep.as_millis() as u64 };
     if rooms.image().archive() != Some(settings) {
         rooms.archiver.on(&owner, None, Some(keep)).await.ok()?;
-        rooms.cluster.control(Permit::node(Command::SetArchive(Named(settings)))).await.ok()?;
+        rooms.cluster.metadata().control(Permit::node(Command::SetArchive(Named(settings)))).await.ok()?;
     }
 
     let ticket = rooms.archiver.now(&owner).await.ok()?;

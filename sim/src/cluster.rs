@@ -68,7 +68,7 @@ impl View {
 
     /// Whether `/readyz` would answer 200.
     pub fn is_ready(&self) -> bool {
-        self.on_its_clock(|rooms| rooms.cluster.readiness().ready).unwrap_or(false)
+        self.on_its_clock(|rooms| rooms.cluster.health().readiness().ready).unwrap_or(false)
     }
 }
 

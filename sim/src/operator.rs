@@ -98,7 +98,8 @@ pub fn work(
 /// Refused while a node may not know the newest level.
 async fn finalize(rooms: Rooms) -> Result<(), NotBegun> {
     let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), STORAGE_VERSION.max)]);
-    let _raised_or_not = rooms.cluster.change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await;
+    let _raised_or_not =
+        rooms.cluster.metadata().change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await;
     Ok(())
 }
 

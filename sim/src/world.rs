@@ -389,7 +389,8 @@ impl World {
     fn end_raft(&mut self, node: u32, nth: u32) -> bool {
         let Some(wanted) = self.group(nth) else { return false };
         let rooms = self.views().into_iter().find(|view| view.node == node).and_then(|view| view.rooms);
-        let raft = rooms.and_then(|rooms| rooms.cluster.rafts().into_iter().find(|raft| raft.id() == wanted));
+        let raft =
+            rooms.and_then(|rooms| rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == wanted));
         raft.is_some_and(|raft| self.machine(node).spawn(async move { raft.halt().await }))
     }
 
@@ -398,8 +399,9 @@ impl World {
         let wanted = self.group(group);
         let leads = |raft: &raft::Group| Some(raft.id()) == wanted && raft.status_now().is_leader;
         let leaders = self.views().into_iter().filter(|view| view.state == State::Up && view.node != to);
-        let leader =
-            leaders.filter_map(|view| Some((view.node, view.rooms?.cluster.rafts().into_iter().find(leads)?))).next();
+        let leader = leaders
+            .filter_map(|view| Some((view.node, view.rooms?.cluster.replicas().rafts().into_iter().find(leads)?)))
+            .next();
         leader.is_some_and(|(node, raft)| {
             self.machine(node).spawn(async move {
                 let _taken_or_not = raft.transfer_leader(NodeId(to)).await;
@@ -424,8 +426,11 @@ impl World {
         asked.is_some_and(|(node, rooms, change)| {
             let what = Placing::AlterReplicas(AlterReplicas { changes: vec![change], may_change_count: true });
             self.machine(node).spawn(async move {
-                let _done_or_not =
-                    rooms.cluster.control(Permit::node(Command::Place { terms: Terms::default(), what })).await;
+                let _done_or_not = rooms
+                    .cluster
+                    .metadata()
+                    .control(Permit::node(Command::Place { terms: Terms::default(), what }))
+                    .await;
             })
         })
     }

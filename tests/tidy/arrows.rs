@@ -36,7 +36,15 @@ const MODULE_LAYERS: &[(&str, &[&[&str]])] = &[
             &["base"],
         ],
     ),
-    ("node/cluster", &[&["access"], &["cluster", "log"], &["listening"]]),
+    (
+        "node/cluster",
+        &[
+            &["access", "reports", "verdict"],
+            &["connections", "log", "metadata", "replicas"],
+            &["health", "leadership", "membership", "security", "settings"],
+            &["listening", "operations", "topics"],
+        ],
+    ),
     ("node/archive", &[&["backup"], &["archive"]]),
     ("node/queues", &[&["queues"], &["keys", "shares", "subjects"]]),
     ("node/services", &[&["migrations", "monitor", "recovery"], &["rooms"], &["doors", "manifest"]]),

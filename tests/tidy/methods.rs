@@ -11,12 +11,9 @@ const METHODS_MAX: usize = 60;
 /// The types above the limit, with their exact counts. A count may only fall: new behavior belongs in a new type.
 const LARGE_TYPES: &[(&str, usize)] = &[
     ("cluster::access::Access", 70),
-    ("cluster::cluster::Cluster", 156),
     ("groups::Groups", 95),
     ("groups::coordinator::Coordinator", 73),
     ("cluster::log::Log", 63),
-    ("queues::queues::Queues", 112),
-    ("model::controller::image::Image", 188),
     ("model::coordinator::CoordinatorMachine", 68),
     ("model::partition::PartitionMachine", 106),
     ("model::stream::StreamState", 129),

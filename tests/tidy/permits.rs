@@ -50,7 +50,8 @@ fn check(source: &Source, hidden: &BTreeSet<String>) -> Vec<String> {
             violations.push(format!("{place}: a protocol must not reach {reached}"));
         }
         for name in hidden.iter().filter(|name| line.contains(*name)) {
-            if has_code(line, &format!(".{name}")) || has_code(line, &format!("::{name}")) {
+            let is_function = has_code(line, &format!("::{name}")) && !line.contains(&format!("::{name}::"));
+            if is_function || has_code(line, &format!(".{name}")) {
                 violations.push(format!("{place}: `{name}` needs no permit, so a protocol must not use that name"));
             }
         }

@@ -20,7 +20,7 @@ const NOTICED: &[(&str, usize, &str)] = &[
     ("node/admin/src/management/import.rs", 1, "the request that began the import joins it"),
     ("node/amqp/src/connection.rs", 1, "the connection joins its channels"),
     ("node/archive/src/archive/in_flight.rs", 1, "the upload or download that started the transfer joins it"),
-    ("node/cluster/src/cluster/control.rs", 1, "the proposer joins it"),
+    ("node/cluster/src/metadata.rs", 1, "the proposer joins it"),
     ("node/cluster/src/listening.rs", 2, "the client's connection closes"),
     ("node/base/src/peer/listener.rs", 1, "the connection closes, and the other node dials again"),
     ("node/delivery/src/supervisor.rs", 1, "`Delivery::work` has watched what the supervisor receives"),

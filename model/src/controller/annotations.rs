@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::image::Configs;
 use super::topology::{Declared, VhostMetadata};
 use super::{ConfigResource, Image};
+use crate::controller::topology::vhosts;
 
 /// The state that version 2 of the snapshot has behind the fields of version 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,21 +23,19 @@ pub struct Annotations {
     pub vhosts: BTreeMap<String, VhostMetadata>,
 }
 
-impl Image {
-    /// The annotations, for a snapshot and for counting their bytes.
-    pub(super) fn annotations(&self) -> Annotations {
-        Annotations {
-            configs: (*self.settings.named).clone(),
-            declared: Declared::of(&self.topology),
-            vhosts: self.vhost_metadata(),
-        }
+/// The annotations, for a snapshot and for counting their bytes.
+pub(super) fn annotations(image: &Image) -> Annotations {
+    Annotations {
+        configs: (*image.settings.named).clone(),
+        declared: Declared::of(&image.topology),
+        vhosts: vhosts::vhost_metadata(image),
     }
+}
 
-    /// Adds the annotations to an image that was restored from the rest of its snapshot.
-    pub(super) fn restore_annotations(&mut self, annotations: Annotations) {
-        // The topology is built with its declared arguments.
-        let Annotations { configs, declared: _, vhosts } = annotations;
-        self.restore_vhost_metadata(vhosts);
-        Arc::make_mut(&mut self.settings).named = Arc::new(configs);
-    }
+/// Adds the annotations to an image that was restored from the rest of its snapshot.
+pub(super) fn restore_annotations(image: &mut Image, annotations: Annotations) {
+    // The topology is built with its declared arguments.
+    let Annotations { configs, declared: _, vhosts } = annotations;
+    vhosts::restore_vhost_metadata(image, vhosts);
+    Arc::make_mut(&mut image.settings).named = Arc::new(configs);
 }

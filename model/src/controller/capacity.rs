@@ -12,7 +12,7 @@ pub fn of_cluster(image: &Image) -> Vec<Fill> {
     let security = image.security();
     vec![
         capacity::TOPICS.fill(image.topics.len(), limits::TOPICS_MAX),
-        capacity::METADATA_BYTES.fill(image.stored_bytes(), limits::IMAGE_BYTES_MAX),
+        capacity::METADATA_BYTES.fill(image.size().stored_bytes(), limits::IMAGE_BYTES_MAX),
         capacity::NODES.fill(image.nodes.len(), limits::NODES_MAX),
         capacity::VHOSTS.fill(image.topology.vhosts.len(), limits::VHOSTS_MAX),
         capacity::USERS.fill(security.users.len(), limits::USERS_MAX),

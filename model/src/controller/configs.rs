@@ -1,7 +1,7 @@
 //! AlterConfigs and IncrementalAlterConfigs (KIP-339) of topics, nodes, the cluster's defaults, groups and client
 //! metrics. Invariant: only values that `rules` accepts enter the image; a resource changes wholly or not at all.
 
-mod rules;
+pub(crate) mod rules;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check;
 use crate::config::{self, Key, Kind};
+use crate::controller::describe::EffectiveConfigs;
 use crate::controller::image::Configs;
 use crate::controller::topics::unknown_topic;
 use crate::controller::{Code, Error, Image, Topic};
 use crate::ids::NodeId;
-use crate::limits;
+use crate::{check, limits};
 
 /// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -155,59 +155,9 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-impl Image {
-    pub(super) fn alter_configs(&mut self, alter: AlterConfigs, now_ms: i64) -> Vec<Result<(), Error>> {
-        let replace = |(resource, configs)| self.replace_configs(&resource, configs, now_ms);
-        alter.changes.into_iter().map(replace).collect()
-    }
-
-    pub(super) fn incremental_alter_configs(
-        &mut self,
-        alter: IncrementalAlterConfigs,
-        now_ms: i64,
-    ) -> Vec<Result<(), Error>> {
-        alter.changes.iter().map(|change| self.step_configs(change, now_ms)).collect()
-    }
-
-    fn step_configs(&mut self, change: &IncrementalChange, now_ms: i64) -> Result<(), Error> {
-        let mut configs = self.configs_of(&change.resource)?.clone();
-        for op in &change.ops {
-            self.step(&change.resource, op, &mut configs)?;
-        }
-        self.replace_configs(&change.resource, configs, now_ms)
-    }
-
-    fn step(&self, resource: &ConfigResource, op: &ConfigOp, configs: &mut Configs) -> Result<(), Error> {
-        let key = self.config_key(resource, &op.key)?;
-        if op.kind == OpKind::Delete {
-            configs.remove(&op.key);
-            return Ok(());
-        }
-        let value = op.value.as_deref().ok_or_else(|| invalid(format!("No value was given for {}", op.key)))?;
-        if op.kind != OpKind::Set && key.kind != Kind::List {
-            let message = format!("Config value {} is not allowed for config key: {}", op.kind.word(), op.key);
-            return Err(invalid(message));
-        }
-        let changed = match op.kind {
-            OpKind::Append | OpKind::Subtract => {
-                let current = configs.get(&op.key).cloned().unwrap_or_else(|| self.inherited(resource, key));
-                let mut words: Vec<&str> = config::split(&current).collect();
-                for word in config::split(value) {
-                    words.retain(|known| *known != word);
-                    if op.kind == OpKind::Append {
-                        words.push(word);
-                    }
-                }
-                words.join(",")
-            }
-            _ => value.to_owned(),
-        };
-        configs.insert(op.key.clone(), changed);
-        Ok(())
-    }
-
+impl<'a> EffectiveConfigs<'a> {
     /// The value that a list has before it is appended to, when the resource itself sets none.
-    pub(super) fn inherited(&self, resource: &ConfigResource, key: &Key) -> String {
+    pub(super) fn inherited(self, resource: &ConfigResource, key: &Key) -> String {
         let broker_name = if resource.is_broker() { key.name } else { key.broker_name };
         match broker_name {
             "" => key.default.unwrap_or_default().to_owned(),
@@ -219,64 +169,116 @@ impl Image {
     ///
     /// # Errors
     /// There is no such resource.
-    pub fn configs_of(&self, resource: &ConfigResource) -> Result<&Configs, Error> {
+    pub fn configs_of(self, resource: &ConfigResource) -> Result<&'a Configs, Error> {
         static NONE: Configs = Configs::new();
         match resource {
-            ConfigResource::Topic(name) => Ok(&self.topic(name).ok_or_else(|| unknown_topic(name))?.configs),
-            ConfigResource::Cluster => Ok(&self.settings.cluster),
-            ConfigResource::Node(id) if self.nodes.contains_key(id) => Ok(self.settings.nodes.get(id).unwrap_or(&NONE)),
+            ConfigResource::Topic(name) => Ok(&self.image.topic(name).ok_or_else(|| unknown_topic(name))?.configs),
+            ConfigResource::Cluster => Ok(&self.image.settings.cluster),
+            ConfigResource::Node(id) if self.image.nodes.contains_key(id) => {
+                Ok(self.image.settings.nodes.get(id).unwrap_or(&NONE))
+            }
             ConfigResource::Node(id) => {
                 Err(Error::new(Code::NodeNotRegistered, format!("No broker with id {id} found.")))
             }
             ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {
-                Ok(self.settings.named.get(resource).unwrap_or(&NONE))
+                Ok(self.image.settings.named.get(resource).unwrap_or(&NONE))
             }
         }
     }
+}
 
-    fn replace_configs(&mut self, resource: &ConfigResource, configs: Configs, now_ms: i64) -> Result<(), Error> {
-        let current = self.configs_of(resource)?.clone();
-        self.check_configs(resource, &current, &configs)?;
-        self.remember_changes(resource, &current, &configs, now_ms);
-        match resource {
-            ConfigResource::Topic(name) => {
-                let topic = self.topic(name).ok_or_else(|| unknown_topic(name))?;
-                let changed = Topic { configs, ..Topic::clone(topic) };
-                self.put_topic(changed);
-            }
-            ConfigResource::Cluster => Arc::make_mut(&mut self.settings).cluster = configs,
-            ConfigResource::Node(id) => drop(Arc::make_mut(&mut self.settings).nodes.insert(*id, configs)),
-            ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {
-                let named = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).named);
-                if configs.is_empty() {
-                    named.remove(resource);
-                } else {
-                    named.insert(resource.clone(), configs);
+pub(super) fn alter_configs(image: &mut Image, alter: AlterConfigs, now_ms: i64) -> Vec<Result<(), Error>> {
+    let replace = |(resource, configs)| replace_configs(image, &resource, configs, now_ms);
+    alter.changes.into_iter().map(replace).collect()
+}
+
+pub(super) fn incremental_alter_configs(
+    image: &mut Image,
+    alter: IncrementalAlterConfigs,
+    now_ms: i64,
+) -> Vec<Result<(), Error>> {
+    alter.changes.iter().map(|change| step_configs(image, change, now_ms)).collect()
+}
+
+fn step_configs(image: &mut Image, change: &IncrementalChange, now_ms: i64) -> Result<(), Error> {
+    let mut configs = image.configs().configs_of(&change.resource)?.clone();
+    for op in &change.ops {
+        step(image, &change.resource, op, &mut configs)?;
+    }
+    replace_configs(image, &change.resource, configs, now_ms)
+}
+
+fn step(image: &Image, resource: &ConfigResource, op: &ConfigOp, configs: &mut Configs) -> Result<(), Error> {
+    let key = rules::config_key(image, resource, &op.key)?;
+    if op.kind == OpKind::Delete {
+        configs.remove(&op.key);
+        return Ok(());
+    }
+    let value = op.value.as_deref().ok_or_else(|| invalid(format!("No value was given for {}", op.key)))?;
+    if op.kind != OpKind::Set && key.kind != Kind::List {
+        let message = format!("Config value {} is not allowed for config key: {}", op.kind.word(), op.key);
+        return Err(invalid(message));
+    }
+    let changed = match op.kind {
+        OpKind::Append | OpKind::Subtract => {
+            let current = configs.get(&op.key).cloned().unwrap_or_else(|| image.configs().inherited(resource, key));
+            let mut words: Vec<&str> = config::split(&current).collect();
+            for word in config::split(value) {
+                words.retain(|known| *known != word);
+                if op.kind == OpKind::Append {
+                    words.push(word);
                 }
             }
+            words.join(",")
         }
-        check!(self.configs_of(resource).is_ok(), TopicIndexesAgree, "{resource:?} vanished");
-        Ok(())
+        _ => value.to_owned(),
+    };
+    configs.insert(op.key.clone(), changed);
+    Ok(())
+}
+
+fn replace_configs(image: &mut Image, resource: &ConfigResource, configs: Configs, now_ms: i64) -> Result<(), Error> {
+    let current = image.configs().configs_of(resource)?.clone();
+    rules::check_configs(image, resource, &current, &configs)?;
+    remember_changes(image, resource, &current, &configs, now_ms);
+    match resource {
+        ConfigResource::Topic(name) => {
+            let topic = image.topic(name).ok_or_else(|| unknown_topic(name))?;
+            let changed = Topic { configs, ..Topic::clone(topic) };
+            image.put_topic(changed);
+        }
+        ConfigResource::Cluster => Arc::make_mut(&mut image.settings).cluster = configs,
+        ConfigResource::Node(id) => drop(Arc::make_mut(&mut image.settings).nodes.insert(*id, configs)),
+        ConfigResource::Group(_) | ConfigResource::ClientMetrics(_) => {
+            let named = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).named);
+            if configs.is_empty() {
+                named.remove(resource);
+            } else {
+                named.insert(resource.clone(), configs);
+            }
+        }
+    }
+    check!(image.configs().configs_of(resource).is_ok(), TopicIndexesAgree, "{resource:?} vanished");
+    Ok(())
+}
+
+/// Records each changed key in the history, and drops the oldest records beyond the limit.
+fn remember_changes(image: &mut Image, resource: &ConfigResource, before: &Configs, after: &Configs, now_ms: i64) {
+    let version = image.version + 1;
+    let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    for name in keys.into_iter().filter(|name| before.get(*name) != after.get(*name)) {
+        let is_secret = rules::config_key(image, resource, name).ok().is_none_or(Key::is_sensitive);
+        let shown = |configs: &Configs| match is_secret {
+            true => configs.get(name).map(|_| config::HIDDEN.to_owned()),
+            false => configs.get(name).map(|value| value.chars().take(limits::CONFIG_CHANGE_CHARS).collect()),
+        };
+        let (before, after) = (shown(before), shown(after));
+        let (resource, key) = (resource.clone(), name.clone());
+        let change = ConfigChange { version, at_ms: now_ms, resource, key, before, after };
+        Arc::make_mut(&mut image.settings).changes.push_back(change);
     }
 
-    /// Records each changed key in the history, and drops the oldest records beyond the limit.
-    fn remember_changes(&mut self, resource: &ConfigResource, before: &Configs, after: &Configs, now_ms: i64) {
-        let version = self.version + 1;
-        let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-        for name in keys.into_iter().filter(|name| before.get(*name) != after.get(*name)) {
-            let is_secret = self.config_key(resource, name).ok().is_none_or(Key::is_sensitive);
-            let shown = |configs: &Configs| match is_secret {
-                true => configs.get(name).map(|_| config::HIDDEN.to_owned()),
-                false => configs.get(name).map(|value| value.chars().take(limits::CONFIG_CHANGE_CHARS).collect()),
-            };
-            let (before, after) = (shown(before), shown(after));
-            let (resource, key) = (resource.clone(), name.clone());
-            let change = ConfigChange { version, at_ms: now_ms, resource, key, before, after };
-            Arc::make_mut(&mut self.settings).changes.push_back(change);
-        }
-
-        let changes = &mut Arc::make_mut(&mut self.settings).changes;
-        let excess = changes.len().saturating_sub(limits::CONFIG_CHANGES_KEPT);
-        changes.drain(..excess);
-    }
+    let changes = &mut Arc::make_mut(&mut image.settings).changes;
+    let excess = changes.len().saturating_sub(limits::CONFIG_CHANGES_KEPT);
+    changes.drain(..excess);
 }

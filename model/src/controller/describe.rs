@@ -61,28 +61,41 @@ pub struct Described<'a> {
     pub synonyms: Vec<Synonym<'a>>,
 }
 
+/// The configs that apply to topics, groups and nodes. A resource's own value wins over that of the node, which wins
+/// over that of the cluster, and then over the default.
+#[derive(Clone, Copy)]
+pub struct EffectiveConfigs<'a> {
+    pub(super) image: &'a Image,
+}
+
 impl Image {
+    pub fn configs(&self) -> EffectiveConfigs<'_> {
+        EffectiveConfigs { image: self }
+    }
+}
+
+impl<'a> EffectiveConfigs<'a> {
     /// Every key of a topic. `node` and `statics` are the answering node and its config file's values.
-    pub fn describe_topic(&self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'static>> {
+    pub fn describe_topic(self, topic: &Topic, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'static>> {
         let describe =
             |key: &'static Key| self.describe_own(key, topic.configs.get(key.name), Source::Topic, node, statics);
         self.settable(TOPIC_KEYS).map(describe).collect()
     }
 
     /// Every key of a group, or of a subscription to client metrics.
-    pub fn describe_named(&self, resource: &ConfigResource, node: Option<NodeId>) -> Vec<Described<'static>> {
+    pub fn describe_named(self, resource: &ConfigResource, node: Option<NodeId>) -> Vec<Described<'static>> {
         let (keys, source) = match resource {
             ConfigResource::Group(_) => (GROUP_KEYS, Source::Group),
             _ => (CLIENT_METRICS_KEYS, Source::ClientMetrics),
         };
-        let own = |key: &Key| self.settings.named.get(resource)?.get(key.name);
+        let own = |key: &Key| self.image.settings.named.get(resource)?.get(key.name);
         self.settable(keys).map(|key| self.describe_own(key, own(key), source, node, &Configs::new())).collect()
     }
 
     /// Leaves out the keys that the storage level refuses, since tools write back what is described.
-    fn settable(&self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
-        let has_level5 = self.settings.has(Level::V5);
-        let has_level6 = self.settings.has(Level::V6);
+    fn settable(self, keys: &'static [Key]) -> impl Iterator<Item = &'static Key> {
+        let has_level5 = self.image.settings.has(Level::V5);
+        let has_level6 = self.image.settings.has(Level::V6);
         keys.iter()
             .filter(move |key| has_level5 || !config::share::FROM_LEVEL5.contains(&key.name))
             .filter(move |key| has_level6 || !config::share::FROM_LEVEL6.contains(&key.name))
@@ -90,7 +103,7 @@ impl Image {
 
     /// A key that the resource may set to its `own` value, and else inherits.
     fn describe_own(
-        &self,
+        self,
         key: &'static Key,
         own: Option<&String>,
         source: Source,
@@ -108,10 +121,10 @@ impl Image {
 
     /// Every broker key that is in a table or is set, ordered by name. Without a `node`, describes the cluster's
     /// defaults.
-    pub fn describe_broker(&self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'_>> {
+    pub fn describe_broker(self, node: Option<NodeId>, statics: &Configs) -> Vec<Described<'a>> {
         let mut names: BTreeSet<&str> = config::broker_keys().map(|key| key.name).collect();
-        names.extend(self.settings.cluster.keys().map(String::as_str));
-        for (id, configs) in &self.settings.nodes {
+        names.extend(self.image.settings.cluster.keys().map(String::as_str));
+        for (id, configs) in &self.image.settings.nodes {
             if node.is_none_or(|node| node == *id) {
                 names.extend(configs.keys().map(String::as_str));
             }
@@ -120,7 +133,7 @@ impl Image {
     }
 
     /// The keys that Kafka also has in hours. Their source is never a command, so that no tool tries to copy them.
-    pub fn describe_hours(&self, node: NodeId) -> Vec<Described<'static>> {
+    pub fn describe_hours(self, node: NodeId) -> Vec<Described<'static>> {
         let describe = |key: &'static Key| {
             let in_ms = self.describe_broker_key(key.broker_name, Some(node), &Configs::new());
             let hours = match in_ms.value.and_then(|ms| ms.parse::<u64>().ok()) {
@@ -140,13 +153,13 @@ impl Image {
         described(REAUTH_KEY.name, &REAUTH_KEY, vec![synonym])
     }
 
-    fn describe_broker_key<'a>(&self, name: &'a str, node: Option<NodeId>, statics: &Configs) -> Described<'a> {
+    fn describe_broker_key<'n>(self, name: &'n str, node: Option<NodeId>, statics: &Configs) -> Described<'n> {
         let key = config::broker_key(name).unwrap_or(&UNKNOWN_BROKER_KEY);
         let hidden = key.is_sensitive();
         let mut synonyms = Vec::new();
-        let of_node = node.and_then(|node| usable(self.settings.nodes.get(&node)?, name));
+        let of_node = node.and_then(|node| usable(self.image.settings.nodes.get(&node)?, name));
         push(&mut synonyms, name, of_node, Source::Node, hidden);
-        push(&mut synonyms, name, usable(&self.settings.cluster, name), Source::Cluster, hidden);
+        push(&mut synonyms, name, usable(&self.image.settings.cluster, name), Source::Cluster, hidden);
         let from_file = statics.get(name).filter(|_| key.is_read_only() || key.is_own());
         push(&mut synonyms, name, from_file, Source::Static, hidden);
         push(&mut synonyms, name, self.broker_default(key), Source::Default, hidden);
@@ -155,8 +168,8 @@ impl Image {
 
     /// The value of a broker key that nobody has set. Some defaults are different in a new cluster, because an upgrade
     /// must not change what a cluster deletes or what its clients receive.
-    pub fn broker_default(&self, key: &Key) -> Option<&'static str> {
-        let first_level = self.settings.sections.founded_at;
+    pub fn broker_default(self, key: &Key) -> Option<&'static str> {
+        let first_level = self.image.settings.sections.founded_at;
         match key.name {
             RECLAIM_HISTORY if first_level.is_some() => Some("true"),
             CLASSIC_DELIVERY_COUNT if first_level >= Some(Level::V7.number()) => Some("false"),
@@ -165,14 +178,14 @@ impl Image {
     }
 
     /// The value of a broker key on `node`, or for the whole cluster; empty where Kafka has null.
-    pub fn broker_value(&self, name: &str, node: Option<NodeId>) -> &str {
-        let of_node = node.and_then(|node| usable(self.settings.nodes.get(&node)?, name));
-        let set = of_node.or_else(|| usable(&self.settings.cluster, name));
+    pub fn broker_value(self, name: &str, node: Option<NodeId>) -> &'a str {
+        let of_node = node.and_then(|node| usable(self.image.settings.nodes.get(&node)?, name));
+        let set = of_node.or_else(|| usable(&self.image.settings.cluster, name));
         set.or_else(|| self.broker_default(config::broker_key(name)?)).unwrap_or_default()
     }
 
     /// The value of a topic key on `node`; empty for a key that does not exist.
-    pub fn topic_value<'a>(&'a self, topic: &'a Topic, name: &str, node: Option<NodeId>) -> &'a str {
+    pub fn topic_value(self, topic: &'a Topic, name: &str, node: Option<NodeId>) -> &'a str {
         if let Some(value) = topic.configs.get(name) {
             return value;
         }
@@ -182,19 +195,19 @@ impl Image {
         }
     }
 
-    fn is_governed(&self, topic: &Topic) -> bool {
-        self.queue_of_topic(topic.id).is_some_and(|queue| self.allows(queue, LogOperation::GovernTopic))
+    fn is_governed(self, topic: &Topic) -> bool {
+        self.image.queue_of_topic(topic.id).is_some_and(|queue| self.image.allows(queue, LogOperation::GovernTopic))
     }
 
     /// The value of a group key on `node`; empty for a key that does not exist.
-    pub fn group_value(&self, group: &str, name: &str, node: Option<NodeId>) -> &str {
+    pub fn group_value(self, group: &str, name: &str, node: Option<NodeId>) -> &'a str {
         let group = ConfigResource::Group(group.to_owned());
-        let own = self.settings.named.get(&group).and_then(|configs| configs.get(name));
+        let own = self.image.settings.named.get(&group).and_then(|configs| configs.get(name));
         own.map_or_else(|| self.default_value(group.key(name), node), String::as_str)
     }
 
     /// The value of a key for a topic or group that does not set it.
-    pub(super) fn default_value(&self, key: Option<&Key>, node: Option<NodeId>) -> &str {
+    pub(super) fn default_value(self, key: Option<&Key>, node: Option<NodeId>) -> &'a str {
         match key {
             Some(key) if !key.broker_name.is_empty() => self.broker_value(key.broker_name, node),
             Some(key) => key.default.unwrap_or_default(),
@@ -203,22 +216,22 @@ impl Image {
     }
 
     /// `max.message.bytes` of a topic.
-    pub fn max_message_bytes(&self, topic: &Topic, node: Option<NodeId>) -> usize {
+    pub fn max_message_bytes(self, topic: &Topic, node: Option<NodeId>) -> usize {
         self.topic_value(topic, "max.message.bytes", node).parse().unwrap_or(0)
     }
 
     /// Whether records of a topic get the time of append.
-    pub fn is_log_append_time(&self, topic: &Topic, node: Option<NodeId>) -> bool {
+    pub fn is_log_append_time(self, topic: &Topic, node: Option<NodeId>) -> bool {
         self.is_governed(topic) || self.topic_value(topic, "message.timestamp.type", node) == "LogAppendTime"
     }
 
     /// Whether `cleanup.policy` of a topic names `policy`.
-    pub fn cleans_up_by(&self, policy: &str, topic: &Topic, node: Option<NodeId>) -> bool {
+    pub fn cleans_up_by(self, policy: &str, topic: &Topic, node: Option<NodeId>) -> bool {
         self.topic_value(topic, "cleanup.policy", node).split(',').any(|word| word.trim() == policy)
     }
 
     /// How long a topic keeps records.
-    pub fn retention(&self, topic: &Topic, node: Option<NodeId>) -> Rules {
+    pub fn retention(self, topic: &Topic, node: Option<NodeId>) -> Rules {
         let number = |name| self.topic_value(topic, name, node).parse().unwrap_or(-1);
         let limit = |name| if self.cleans_up_by("delete", topic, node) { number(name) } else { -1 };
         let lag_ms = self.compaction(topic, node).map_or(i64::MAX, |rules| rules.lag_ms_max / 4);
@@ -227,7 +240,7 @@ impl Image {
     }
 
     /// How a topic is compacted, if it is.
-    pub fn compaction(&self, topic: &Topic, node: Option<NodeId>) -> Option<compaction::Rules> {
+    pub fn compaction(self, topic: &Topic, node: Option<NodeId>) -> Option<compaction::Rules> {
         let number = |name| self.topic_value(topic, name, node).parse().unwrap_or(0);
         self.cleans_up_by("compact", topic, node).then(|| compaction::Rules {
             dirty_ratio_min: self.topic_value(topic, "min.cleanable.dirty.ratio", node).parse().unwrap_or(0.5),
@@ -238,7 +251,7 @@ impl Image {
     }
 
     /// Whether a topic is created when a client first names it.
-    pub fn auto_creates_topics(&self, node: Option<NodeId>) -> bool {
+    pub fn auto_creates_topics(self, node: Option<NodeId>) -> bool {
         self.broker_value("auto.create.topics.enable", node) == "true"
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::controller::image::Settings;
 use crate::controller::security::SecurityChange;
-use crate::controller::{Code, Error, Image};
+use crate::controller::{Code, Error, Image, security};
 use crate::level::{Level, LevelTooLow};
 use crate::named::is_default;
 
@@ -121,66 +121,63 @@ impl Image {
     pub fn has_level3(&self) -> bool {
         self.settings.has(Level::V3)
     }
+}
 
-    /// Raises a new cluster to its first level, and remembers that it was not upgraded. Tells whether it did so.
-    pub(super) fn begin(&mut self, FirstLevel { level, security, streams }: FirstLevel) -> bool {
-        if self.settings.has(Level::V4) || level < Level::V4.number() {
-            return false;
-        }
-
-        let settings = Arc::make_mut(&mut self.settings);
-        settings.features.insert(STORAGE_VERSION.name.to_owned(), level);
-        let sections = Arc::make_mut(&mut settings.sections);
-        sections.founded_at = Some(level);
-        sections.streams_enabled |= streams;
-        self.secure(security);
-        true
+/// Raises a new cluster to its first level, and remembers that it was not upgraded. Tells whether it did so.
+pub(super) fn begin(image: &mut Image, FirstLevel { level, security, streams }: FirstLevel) -> bool {
+    if image.settings.has(Level::V4) || level < Level::V4.number() {
+        return false;
     }
 
-    /// Sets levels of features; the results are those of the updates, in their order. Only an upgrade sets
-    /// `storage.version`, and it may also set the features of the level that it reaches, as `finalize` does.
-    pub(super) fn update_features(&mut self, update: UpdateFeatures, is_upgrade: bool) -> Vec<Result<(), Error>> {
-        let mut known = vec![GROUP_VERSION, METADATA_VERSION];
-        if is_upgrade {
-            known.push(STORAGE_VERSION);
-        }
-        if self.settings.has(Level::V5) || (is_upgrade && update.storage_version() >= Some(Level::V5.number())) {
-            known.extend([SHARE_VERSION, TRANSACTION_VERSION]);
-        }
+    let settings = Arc::make_mut(&mut image.settings);
+    settings.features.insert(STORAGE_VERSION.name.to_owned(), level);
+    let sections = Arc::make_mut(&mut settings.sections);
+    sections.founded_at = Some(level);
+    sections.streams_enabled |= streams;
+    security::secure(image, security);
+    true
+}
 
-        let results: Vec<_> = update.updates.iter().map(|update| self.check_feature(update, &known)).collect();
-        if results.iter().all(Result::is_ok) {
-            let levels = &mut Arc::make_mut(&mut self.settings).features;
-            levels.extend(update.updates.into_iter().map(|update| (update.name, update.level)));
-            return results;
-        }
-        // One refused update fails the whole request, as in Kafka.
-        let spoiled = || Error::new(Code::InvalidUpdateVersion, "another feature update in the request was rejected");
-        results.into_iter().map(|result| result.and_then(|()| Err(spoiled()))).collect()
+/// Sets levels of features; the results are those of the updates, in their order. Only an upgrade sets
+/// `storage.version`, and it may also set the features of the level that it reaches, as `finalize` does.
+pub(super) fn update_features(image: &mut Image, update: UpdateFeatures, is_upgrade: bool) -> Vec<Result<(), Error>> {
+    let mut known = vec![GROUP_VERSION, METADATA_VERSION];
+    if is_upgrade {
+        known.push(STORAGE_VERSION);
+    }
+    if image.settings.has(Level::V5) || (is_upgrade && update.storage_version() >= Some(Level::V5.number())) {
+        known.extend([SHARE_VERSION, TRANSACTION_VERSION]);
     }
 
-    fn check_feature(&self, update: &FeatureUpdate, known: &[Feature]) -> Result<(), Error> {
-        let FeatureUpdate { name, level, may_lower } = update;
-        let refuse = |why: String| {
-            Err(Error::new(
-                Code::InvalidUpdateVersion,
-                format!("Invalid update version {level} for feature {name}. {why}"),
-            ))
-        };
-        let Some(feature) = known.iter().copied().find(|feature| feature.name == name) else {
-            return refuse("The cluster does not support this feature.".to_owned());
-        };
-        let Feature { min, max, .. } = feature;
-        let present = self.feature(feature);
-        match *level {
-            level if level < min || level > max => refuse(format!("Levels from {min} to {max} are supported.")),
-            level if level < present && feature == STORAGE_VERSION => refuse(format!(
-                "The cluster stores at level {present}: what it wrote could not be read at a lower one."
-            )),
-            level if level < present && !may_lower => refuse(format!(
-                "Can't downgrade the version of this feature from {present} without the upgrade type set to a downgrade."
-            )),
-            _ => Ok(()),
+    let results: Vec<_> = update.updates.iter().map(|update| check_feature(image, update, &known)).collect();
+    if results.iter().all(Result::is_ok) {
+        let levels = &mut Arc::make_mut(&mut image.settings).features;
+        levels.extend(update.updates.into_iter().map(|update| (update.name, update.level)));
+        return results;
+    }
+    // One refused update fails the whole request, as in Kafka.
+    let spoiled = || Error::new(Code::InvalidUpdateVersion, "another feature update in the request was rejected");
+    results.into_iter().map(|result| result.and_then(|()| Err(spoiled()))).collect()
+}
+
+fn check_feature(image: &Image, update: &FeatureUpdate, known: &[Feature]) -> Result<(), Error> {
+    let FeatureUpdate { name, level, may_lower } = update;
+    let refuse = |why: String| {
+        Err(Error::new(Code::InvalidUpdateVersion, format!("Invalid update version {level} for feature {name}. {why}")))
+    };
+    let Some(feature) = known.iter().copied().find(|feature| feature.name == name) else {
+        return refuse("The cluster does not support this feature.".to_owned());
+    };
+    let Feature { min, max, .. } = feature;
+    let present = image.feature(feature);
+    match *level {
+        level if level < min || level > max => refuse(format!("Levels from {min} to {max} are supported.")),
+        level if level < present && feature == STORAGE_VERSION => {
+            refuse(format!("The cluster stores at level {present}: what it wrote could not be read at a lower one."))
         }
+        level if level < present && !may_lower => refuse(format!(
+            "Can't downgrade the version of this feature from {present} without the upgrade type set to a downgrade."
+        )),
+        _ => Ok(()),
     }
 }

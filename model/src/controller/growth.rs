@@ -10,6 +10,7 @@ use crate::balance::Move;
 use crate::config::{RECLAIM_HISTORY, RETENTION_KEYS};
 use crate::controller::internal::{STRINGS_TOPIC, is_internal};
 use crate::controller::topology::{NewStream, Policy, TopologyChange, Vhost};
+use crate::controller::{annotations, internal};
 use crate::exchange::Args;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::{IMAGE_BYTES_LAST, IMAGE_BYTES_MAX, NAME_BYTES_MAX};
@@ -25,12 +26,24 @@ const REPLICA_BYTES: usize = 3 * 9;
 /// What a stream adds to a queue: the configs of its topic, and its place in the sections.
 const STREAM_BYTES: usize = 128;
 
+/// The size of an image in a snapshot, and how much a command can add to it.
+#[derive(Clone, Copy)]
+pub struct MetadataSize<'a> {
+    image: &'a Image,
+}
+
 impl Image {
+    pub fn size(&self) -> MetadataSize<'_> {
+        MetadataSize { image: self }
+    }
+}
+
+impl MetadataSize<'_> {
     /// Admits a command for proposal. Returns an upper bound of the bytes that it adds.
     ///
     /// # Errors
     /// The refusal for the client, if the metadata has no room.
-    pub fn admit(&self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
+    pub fn admit(self, command: &Command, tally: &mut Tally) -> Result<usize, Outcome> {
         let growth = self.growth(command);
         let max = if self.is_remedy(command) { IMAGE_BYTES_LAST } else { IMAGE_BYTES_MAX };
         match tally.admit(growth, max, || self.stored_bytes()) {
@@ -44,7 +57,7 @@ impl Image {
     }
 
     /// Whether a full cluster needs the command to move replicas, to free its disks, or to let groups consume.
-    fn is_remedy(&self, command: &Command) -> bool {
+    fn is_remedy(self, command: &Command) -> bool {
         let frees = |key: &str| RETENTION_KEYS.contains(&key) || key == RECLAIM_HISTORY;
         match command {
             Command::Operate(_) | Command::Place { what: Placing::AlterReplicas(_), .. } => true,
@@ -56,7 +69,7 @@ impl Image {
                 ops.all(|op| op.kind == OpKind::Delete || frees(&op.key))
             }
             Command::AlterConfigs(alter) => alter.changes.iter().all(|(resource, configs)| {
-                let current = self.configs_of(resource).ok();
+                let current = self.image.configs().configs_of(resource).ok();
                 configs.iter().all(|(key, value)| frees(key) || current.and_then(|all| all.get(key)) == Some(value))
             }),
             _ => false,
@@ -64,25 +77,26 @@ impl Image {
     }
 
     /// Bytes of the image as it is stored, at most.
-    pub fn stored_bytes(&self) -> usize {
-        let nodes: usize = self.nodes.values().map(|node| stored(&**node)).sum();
-        let topics: usize = self.topics.values().map(|topic| stored(&**topic)).sum();
-        let operations: usize = self.operations.values().map(|operation| stored(&**operation)).sum();
-        let vhosts = self.topology.vhosts.iter().map(|(name, vhost)| stored(&**name) + vhost.stored_bytes());
-        let appended = stored(&self.annotations()) + stored(&Named(&*self.settings.sections));
-        let others = stored(&*self.settings) + stored(&self.duties) + stored(&*self.retired) + appended;
+    pub fn stored_bytes(self) -> usize {
+        let nodes: usize = self.image.nodes.values().map(|node| stored(&**node)).sum();
+        let topics: usize = self.image.topics.values().map(|topic| stored(&**topic)).sum();
+        let operations: usize = self.image.operations.values().map(|operation| stored(&**operation)).sum();
+        let vhosts = self.image.topology.vhosts.iter().map(|(name, vhost)| stored(&**name) + vhost.stored_bytes());
+        let appended = stored(&annotations::annotations(self.image)) + stored(&Named(&*self.image.settings.sections));
+        let others =
+            stored(&*self.image.settings) + stored(&self.image.duties) + stored(&*self.image.retired) + appended;
         FRAME_BYTES
-            + self.cluster_id.len()
+            + self.image.cluster_id.len()
             + nodes
             + topics
             + operations
             + vhosts.sum::<usize>()
             + others
-            + self.deleted_bytes()
+            + self.image.deleted_bytes()
     }
 
     /// Bytes that the command adds at most, if it is accepted.
-    pub(super) fn growth(&self, command: &Command) -> usize {
+    pub(super) fn growth(self, command: &Command) -> usize {
         match command {
             Command::CreateTopics(create) => self.topics_growth(create),
             Command::CreatePartitions(create) => self.partitions_growth(create),
@@ -91,13 +105,13 @@ impl Image {
                 Placing::CreateTopics(create) => self.topics_growth(create),
                 Placing::CreatePartitions(create) => self.partitions_growth(create),
                 Placing::Topology(command) => self.topology_growth(command),
-                Placing::AlterReplicas(alter) => replicas_growth(self, alter),
+                Placing::AlterReplicas(alter) => replicas_growth(self.image, alter),
                 Placing::ReplaceStore(_) | Placing::RemoveNode(_) => 0,
             },
             Command::AlterConfigs(alter) => {
                 let grows = |(resource, configs): &(ConfigResource, _)| {
                     self.entry_growth(resource)
-                        + stored(configs).saturating_sub(self.configs_of(resource).map_or(0, stored))
+                        + stored(configs).saturating_sub(self.image.configs().configs_of(resource).map_or(0, stored))
                 };
                 alter.changes.iter().map(grows).sum()
             }
@@ -145,23 +159,23 @@ impl Image {
         }
     }
 
-    fn topics_growth(&self, create: &CreateTopics) -> usize {
+    fn topics_growth(self, create: &CreateTopics) -> usize {
         if create.validate_only {
             return 0;
         }
         create.topics.iter().map(|new| self.topic_growth(new)).sum()
     }
 
-    fn topic_growth(&self, new: &NewTopic) -> usize {
-        if self.topic(&new.name).is_some() {
+    fn topic_growth(self, new: &NewTopic) -> usize {
+        if self.image.topic(&new.name).is_some() {
             return 0;
         }
         let partitions = match new.partitions {
-            -1 => self.default_partitions_of(&new.name),
+            -1 => internal::default_partitions_of(self.image, &new.name),
             given => given,
         };
         let replicas = match new.replication {
-            -1 => self.default_replication_of(&new.name),
+            -1 => internal::default_replication_of(self.image, &new.name),
             given => usize::try_from(given).unwrap_or(0),
         };
         let placed = match new.assignments.is_empty() {
@@ -171,12 +185,12 @@ impl Image {
         FRAME_BYTES + stored(&new.name) + stored(&new.configs) + placed
     }
 
-    fn partitions_growth(&self, create: &CreatePartitions) -> usize {
+    fn partitions_growth(self, create: &CreatePartitions) -> usize {
         if create.validate_only {
             return 0;
         }
         let grows = |more: &super::MorePartitions| {
-            let Some(topic) = self.topic(&more.topic) else { return 0 };
+            let Some(topic) = self.image.topic(&more.topic) else { return 0 };
             let new = usize::try_from(more.count).unwrap_or(0).saturating_sub(topic.partitions.len());
             let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
             new * partition_bytes(replicas)
@@ -184,8 +198,8 @@ impl Image {
         create.topics.iter().map(grows).sum()
     }
 
-    fn configs_growth(&self, change: &IncrementalChange) -> usize {
-        let Ok(configs) = self.configs_of(&change.resource) else { return 0 };
+    fn configs_growth(self, change: &IncrementalChange) -> usize {
+        let Ok(configs) = self.image.configs().configs_of(&change.resource) else { return 0 };
         let grows = |op: &ConfigOp| {
             let (given, known) = (op.value.as_ref().map_or(0, stored), configs.get(&op.key));
             match (op.kind, known) {
@@ -194,7 +208,8 @@ impl Image {
                 // The length prefix of the value may grow too.
                 (OpKind::Append, Some(_)) => given + 4,
                 (_, None) => {
-                    let inherited = change.resource.key(&op.key).map(|key| self.inherited(&change.resource, key));
+                    let inherited =
+                        change.resource.key(&op.key).map(|key| self.image.configs().inherited(&change.resource, key));
                     stored(&op.key) + given + inherited.map_or(0, |value| stored(&value))
                 }
             }
@@ -203,11 +218,11 @@ impl Image {
     }
 
     /// A node, a group or a subscription that sets anything has an entry.
-    fn entry_growth(&self, resource: &ConfigResource) -> usize {
+    fn entry_growth(self, resource: &ConfigResource) -> usize {
         match resource {
-            ConfigResource::Node(node) if !self.settings.nodes.contains_key(node) => 2 * stored(node),
+            ConfigResource::Node(node) if !self.image.settings.nodes.contains_key(node) => 2 * stored(node),
             ConfigResource::Group(_) | ConfigResource::ClientMetrics(_)
-                if !self.settings.named.contains_key(resource) =>
+                if !self.image.settings.named.contains_key(resource) =>
             {
                 FRAME_BYTES + stored(resource)
             }
@@ -215,8 +230,8 @@ impl Image {
         }
     }
 
-    fn topology_growth(&self, command: &TopologyCommand) -> usize {
-        let vhost = self.topology.vhost(&command.vhost);
+    fn topology_growth(self, command: &TopologyCommand) -> usize {
+        let vhost = self.image.topology.vhost(&command.vhost);
         match (&command.change, vhost) {
             (TopologyChange::AddVhost, None) => 2 * (FRAME_BYTES + stored(&command.vhost)),
             (TopologyChange::AddVhostAs(metadata), _) => 3 * (FRAME_BYTES + stored(&command.vhost)) + stored(metadata),

@@ -6,21 +6,20 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check;
 use crate::controller::annotations::Annotations;
 use crate::controller::features::Levels;
 use crate::controller::indexes::Indexes;
 use crate::controller::journal::{Changed, Journal};
 use crate::controller::sections::Sections;
-use crate::controller::topology::{Topology, VhostSnapshot};
+use crate::controller::topology::{Topology, VhostSnapshot, queues, strings};
 use crate::controller::{
-    ConfigChange, ConfigResource, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements,
+    ConfigChange, ConfigResource, CreatedTopic, Duty, Endpoint, Operation, Partition, Retirements, annotations,
 };
 use crate::ids::{GroupId, NodeId, PartitionIndex, ReplicaId, StoreId, TopicId};
-use crate::limits;
 use crate::planted::{self, Bug};
 use crate::shared::SharedMap;
 use crate::size::stored;
+use crate::{check, limits};
 
 /// Config values by key.
 pub type Configs = BTreeMap<String, String>;
@@ -277,7 +276,7 @@ impl Image {
 
     /// Forgets a topic, and the queue that lives in it; its groups are never given out again.
     pub(super) fn remove_topic(&mut self, topic: &Topic) {
-        self.forget_queue_of(topic.id);
+        queues::forget_queue_of(self, topic.id);
         for partition in &topic.partitions {
             self.record_change(partition.group);
         }
@@ -329,7 +328,7 @@ impl Image {
             operations: self.operations.values().map(|operation| (**operation).clone()).collect(),
             retired: (*self.retired).clone(),
             topology: self.topology.snapshot(),
-            annotations: self.has_level3().then(|| self.annotations()),
+            annotations: self.has_level3().then(|| annotations::annotations(self)),
         }
     }
 
@@ -356,8 +355,8 @@ impl Image {
         for topic in snapshot.topics {
             image.put_topic(topic);
         }
-        image.index_strings();
-        image.restore_annotations(snapshot.annotations.unwrap_or_default());
+        strings::index_strings(&mut image);
+        annotations::restore_annotations(&mut image, snapshot.annotations.unwrap_or_default());
         image.journal = Journal::after(image.version);
         image
     }

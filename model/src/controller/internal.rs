@@ -5,7 +5,7 @@
 
 use crate::balance::Move;
 use crate::controller::placement::{Loads, Terms};
-use crate::controller::{Code, Error, Image, Topic};
+use crate::controller::{Code, Error, Image, Topic, topics};
 use crate::ids::{PartitionIndex, TopicId};
 use crate::limits;
 
@@ -50,18 +50,10 @@ impl Image {
         self.topic_by_id(id).is_none() && self.made(id).is_some()
     }
 
-    /// Partitions of a topic made without a count.
-    pub(super) fn default_partitions_of(&self, name: &str) -> i32 {
-        match is_internal(name) {
-            true => self.broker_value("offsets.topic.num.partitions", None).parse().unwrap_or(limits::SHARDS),
-            false => self.default_partitions(),
-        }
-    }
-
     /// The moves that add replicas to shards, and to Redis' strings, which were created while the cluster had fewer
     /// nodes.
     pub fn thin_shards(&self, terms: &Terms) -> Vec<Move> {
-        let wanted = self.default_replication_of(CONSUMER_OFFSETS);
+        let wanted = default_replication_of(self, CONSUMER_OFFSETS);
         let mut loads = None;
         let mut moves = Vec::new();
         for topic in [CONSUMER_OFFSETS, STRINGS_TOPIC].into_iter().filter_map(|name| self.any_topic(name)) {
@@ -81,19 +73,27 @@ impl Image {
 
     /// The replicas that the operator wants a shard to have.
     pub fn shard_replication(&self) -> usize {
-        self.replication_wanted(REPLICATION)
+        topics::replication_wanted(self, REPLICATION)
     }
+}
 
-    /// Replicas of a topic made without a number.
-    pub(super) fn default_replication_of(&self, name: &str) -> usize {
-        match has_shard_replication(name) {
-            true => match self.replication_by(REPLICATION) {
-                // Round down to an odd count: with two replicas, losing either node would stop all groups.
-                fewer if fewer < self.replication_wanted(REPLICATION) => (fewer - 1) | 1,
-                all => all,
-            },
-            false => self.default_replication(),
-        }
+/// Partitions of a topic made without a count.
+pub(super) fn default_partitions_of(image: &Image, name: &str) -> i32 {
+    match is_internal(name) {
+        true => image.configs().broker_value("offsets.topic.num.partitions", None).parse().unwrap_or(limits::SHARDS),
+        false => image.default_partitions(),
+    }
+}
+
+/// Replicas of a topic made without a number.
+pub(super) fn default_replication_of(image: &Image, name: &str) -> usize {
+    match has_shard_replication(name) {
+        true => match topics::replication_by(image, REPLICATION) {
+            // Round down to an odd count: with two replicas, losing either node would stop all groups.
+            fewer if fewer < topics::replication_wanted(image, REPLICATION) => (fewer - 1) | 1,
+            all => all,
+        },
+        false => image.default_replication(),
     }
 }
 

@@ -53,115 +53,109 @@ impl Registration {
     }
 }
 
-impl Image {
-    pub(super) fn found(&mut self, cluster_id: String, founders: u32) -> (bool, String) {
-        let first = self.cluster_id.is_empty() && !cluster_id.is_empty() && cluster_id.len() <= limits::NAME_BYTES_MAX;
-        if first {
-            self.cluster_id = cluster_id;
-            self.founders = founders;
-        }
-        (first, self.cluster_id.clone())
+pub(super) fn found(image: &mut Image, cluster_id: String, founders: u32) -> (bool, String) {
+    let first = image.cluster_id.is_empty() && !cluster_id.is_empty() && cluster_id.len() <= limits::NAME_BYTES_MAX;
+    if first {
+        image.cluster_id = cluster_id;
+        image.founders = founders;
     }
+    (first, image.cluster_id.clone())
+}
 
-    pub(super) fn register_node(&mut self, registration: Registration) -> (bool, Outcome) {
-        let result = self.try_register(registration);
-        let changed = matches!(result, Ok((true, _)));
-        (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
+pub(super) fn register_node(image: &mut Image, registration: Registration) -> (bool, Outcome) {
+    let result = try_register(image, registration);
+    let changed = matches!(result, Ok((true, _)));
+    (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
+}
+
+pub(super) fn update_node(image: &mut Image, registration: Registration) -> (bool, Outcome) {
+    let result = match image.nodes.contains_key(&registration.id) {
+        true => try_register(image, registration),
+        false => Err(Error::new(Code::NodeNotRegistered, format!("node {} is not registered", registration.id))),
+    };
+    let changed = matches!(result, Ok((true, _)));
+    (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
+}
+
+/// Registers the empty data folder of a node that lost its old folder, and renews all of the node's replicas.
+pub(super) fn replace_store(image: &mut Image, registration: Registration, terms: &Terms) -> (bool, Outcome) {
+    let result = try_replace(image, registration, terms);
+    (result.is_ok(), Outcome::Node(result))
+}
+
+fn try_replace(image: &mut Image, registration: Registration, terms: &Terms) -> Result<u64, Error> {
+    registration.validate()?;
+    let (id, store) = (registration.id, registration.store);
+    let refuse = |message: String| Err(Error::new(Code::DuplicateRegistration, message));
+    let Some(known) = image.nodes.get(&id).cloned() else {
+        return Err(Error::new(Code::NodeNotRegistered, format!("node {id} is not registered")));
+    };
+    if known.store == store {
+        return Ok(known.epoch);
     }
-
-    pub(super) fn update_node(&mut self, registration: Registration) -> (bool, Outcome) {
-        let result = match self.nodes.contains_key(&registration.id) {
-            true => self.try_register(registration),
-            false => Err(Error::new(Code::NodeNotRegistered, format!("node {} is not registered", registration.id))),
-        };
-        let changed = matches!(result, Ok((true, _)));
-        (changed, Outcome::Node(result.map(|(_, epoch)| epoch)))
+    if let Some(other) = image.nodes.values().find(|node| node.store == store) {
+        return refuse(format!("store {store} belongs to node {}: was the data directory copied?", other.id));
     }
-
-    /// Registers the empty data folder of a node that lost its old folder, and renews all of the node's replicas.
-    pub(super) fn replace_store(&mut self, registration: Registration, terms: &Terms) -> (bool, Outcome) {
-        let result = self.try_replace(registration, terms);
-        (result.is_ok(), Outcome::Node(result))
+    if !terms.dead.contains(&id) {
+        return refuse(format!("node {id} is already running with store {}: every node needs its own id", known.store));
     }
-
-    fn try_replace(&mut self, registration: Registration, terms: &Terms) -> Result<u64, Error> {
-        registration.validate()?;
-        let (id, store) = (registration.id, registration.store);
-        let refuse = |message: String| Err(Error::new(Code::DuplicateRegistration, message));
-        let Some(known) = self.nodes.get(&id).cloned() else {
-            return Err(Error::new(Code::NodeNotRegistered, format!("node {id} is not registered")));
-        };
-        if known.store == store {
-            return Ok(known.epoch);
-        }
-        if let Some(other) = self.nodes.values().find(|node| node.store == store) {
-            return refuse(format!("store {store} belongs to node {}: was the data directory copied?", other.id));
-        }
-        if !terms.dead.contains(&id) {
+    let on_it = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| partition.is_on(id));
+    let topics: Vec<Arc<Topic>> = image.topics.values().filter(on_it).cloned().collect();
+    if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leaves(id)) {
+        return refuse(format!("partitions are still being moved away from node {id}"));
+    }
+    for topic in &topics {
+        if let Some(index) = topic.partitions.iter().position(|p| p.is_on(id) && !p.outlives(id)) {
             return refuse(format!(
-                "node {id} is already running with store {}: every node needs its own id",
-                known.store
+                "without the node's data directory, partition {index} of topic '{}' has no majority",
+                topic.name
             ));
         }
-        let on_it = |topic: &&Arc<Topic>| topic.partitions.iter().any(|partition| partition.is_on(id));
-        let topics: Vec<Arc<Topic>> = self.topics.values().filter(on_it).cloned().collect();
-        if topics.iter().flat_map(|topic| &topic.partitions).any(|partition| partition.leaves(id)) {
-            return refuse(format!("partitions are still being moved away from node {id}"));
-        }
-        for topic in &topics {
-            if let Some(index) = topic.partitions.iter().position(|p| p.is_on(id) && !p.outlives(id)) {
-                return refuse(format!(
-                    "without the node's data directory, partition {index} of topic '{}' has no majority",
-                    topic.name
-                ));
-            }
-        }
-        for topic in topics {
-            let mut changed = Topic::clone(&topic);
-            for partition in &mut changed.partitions {
-                partition.renew(id);
-            }
-            self.put_topic(changed);
-        }
-        let Registration { id, store, listeners, rack } = registration;
-        let (epoch, incarnation) = (self.version + 1, known.incarnation + 1);
-        self.nodes.insert(id, Arc::new(Node { id, store, listeners, rack, epoch, incarnation }));
-        Ok(epoch)
     }
+    for topic in topics {
+        let mut changed = Topic::clone(&topic);
+        for partition in &mut changed.partitions {
+            partition.renew(id);
+        }
+        image.put_topic(changed);
+    }
+    let Registration { id, store, listeners, rack } = registration;
+    let (epoch, incarnation) = (image.version + 1, known.incarnation + 1);
+    image.nodes.insert(id, Arc::new(Node { id, store, listeners, rack, epoch, incarnation }));
+    Ok(epoch)
+}
 
-    fn try_register(&mut self, registration: Registration) -> Result<(bool, u64), Error> {
-        registration.validate()?;
-        let Registration { id, store, listeners, rack } = registration;
-        if let Some(other) = self.nodes.values().find(|node| node.store == store && node.id != id) {
-            let message = format!("store {store} belongs to node {}: was the data directory copied?", other.id);
-            return Err(Error::new(Code::DuplicateRegistration, message));
-        }
-        if self.retired.has(id, store) {
-            let message = format!(
-                "node {id} was removed from the cluster: to rejoin, it must start with an empty data directory"
-            );
-            return Err(Error::new(Code::DuplicateRegistration, message));
-        }
-        let known = self.nodes.get(&id);
-        let same = |known: &Node| known.store == store || planted::is(Bug::WipedDiskVotes);
-        if let Some(known) = known.filter(|known| !same(known)) {
-            let message = format!("node {id} is registered with store {}, not {store}", known.store);
-            return Err(Error::new(Code::DuplicateRegistration, message));
-        }
-        if known.is_none() && self.nodes.len() >= limits::NODES_MAX {
-            return Err(Error::new(
-                Code::PolicyViolation,
-                format!("the cluster has reached its limit of {} nodes", limits::NODES_MAX),
-            ));
-        }
-        let epoch = known.map_or(self.version + 1, |known| known.epoch);
-        let incarnation = known.map_or_else(|| self.retired.next_incarnation(id), |known| known.incarnation);
-        let node = Node { id, store, listeners, rack, epoch, incarnation };
-        if known.is_some_and(|known| **known == node) {
-            return Ok((false, epoch));
-        }
-        let old = self.nodes.insert(id, Arc::new(node));
-        check!(old.is_none_or(|old| same(&old)), StoreNeverChanges, "node {id}");
-        Ok((true, epoch))
+fn try_register(image: &mut Image, registration: Registration) -> Result<(bool, u64), Error> {
+    registration.validate()?;
+    let Registration { id, store, listeners, rack } = registration;
+    if let Some(other) = image.nodes.values().find(|node| node.store == store && node.id != id) {
+        let message = format!("store {store} belongs to node {}: was the data directory copied?", other.id);
+        return Err(Error::new(Code::DuplicateRegistration, message));
     }
+    if image.retired.has(id, store) {
+        let message =
+            format!("node {id} was removed from the cluster: to rejoin, it must start with an empty data directory");
+        return Err(Error::new(Code::DuplicateRegistration, message));
+    }
+    let known = image.nodes.get(&id);
+    let same = |known: &Node| known.store == store || planted::is(Bug::WipedDiskVotes);
+    if let Some(known) = known.filter(|known| !same(known)) {
+        let message = format!("node {id} is registered with store {}, not {store}", known.store);
+        return Err(Error::new(Code::DuplicateRegistration, message));
+    }
+    if known.is_none() && image.nodes.len() >= limits::NODES_MAX {
+        return Err(Error::new(
+            Code::PolicyViolation,
+            format!("the cluster has reached its limit of {} nodes", limits::NODES_MAX),
+        ));
+    }
+    let epoch = known.map_or(image.version + 1, |known| known.epoch);
+    let incarnation = known.map_or_else(|| image.retired.next_incarnation(id), |known| known.incarnation);
+    let node = Node { id, store, listeners, rack, epoch, incarnation };
+    if known.is_some_and(|known| **known == node) {
+        return Ok((false, epoch));
+    }
+    let old = image.nodes.insert(id, Arc::new(node));
+    check!(old.is_none_or(|old| same(&old)), StoreNeverChanges, "node {id}");
+    Ok((true, epoch))
 }

@@ -208,94 +208,6 @@ impl Image {
         self.operations.values().filter(|operation| !operation.state.is_end())
     }
 
-    pub(super) fn operate(&mut self, operate: Operate, now_ms: i64) -> Result<u64, Error> {
-        match operate {
-            Operate::Start { token, kind, moves, total } => {
-                self.start_operation(Start { token, kind, moves, total, may_strand: false }, now_ms)
-            }
-            Operate::Drain(Named(Drain { token, node, total })) => {
-                let kind = OperationKind::Drain(node);
-                self.start_operation(Start { token, kind, moves: Vec::new(), total, may_strand: true }, now_ms)
-            }
-            Operate::ForgetFounders => {
-                self.founders = self.founders.min(self.nodes.len() as u32);
-                Ok(0)
-            }
-            Operate::Steer { id, to: OperationState::Finished, .. }
-                if self.operations.get(&id).is_some_and(|operation| operation.has_late_replica(self)) =>
-            {
-                Err(Error::new(Code::InvalidRequest, "the decommissioned node has received a new replica".to_owned()))
-            }
-            Operate::Steer { id, to, note } => self.change_operation(id, now_ms, |operation| {
-                operation.note = note;
-                if to.is_end() { operation.end(to) } else { operation.state = to }
-            }),
-            Operate::Progress(progress) => {
-                self.change_operation(progress.id, now_ms, |operation| operation.take(progress))
-            }
-            Operate::Restore(node) => self.restore_node(node, now_ms),
-        }
-    }
-
-    fn start_operation(&mut self, start: Start, started_ms: i64) -> Result<u64, Error> {
-        let Start { token, kind, moves, total, may_strand } = start;
-        if let Some(known) = self.operations.values().find(|known| known.token == token) {
-            return Ok(known.id);
-        }
-        let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
-        if moves.len() > limits::OPERATION_MOVES_MAX {
-            return refuse(format!(
-                "{} moves exceed the limit of {} per operation",
-                moves.len(),
-                limits::OPERATION_MOVES_MAX
-            ));
-        }
-        if let Some(other) = self.open_operations().find(|other| other.kind == kind && kind != OperationKind::Move) {
-            return refuse(format!("operation {} of the same kind is still in progress", other.id));
-        }
-        if self.open_operations().count() >= limits::OPERATIONS_OPEN_MAX {
-            return refuse(format!("the limit of {} unfinished operations is reached", limits::OPERATIONS_OPEN_MAX));
-        }
-        if let Some(node) = kind.node() {
-            if !self.nodes.contains_key(&node) {
-                return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
-            }
-            let duty = if matches!(kind, OperationKind::Drain(_)) { Duty::Drained } else { Duty::Leaving };
-            if duty == Duty::Drained && self.duty(node) == Some(Duty::Leaving) {
-                return refuse(format!("node {node} is being decommissioned, which includes draining it"));
-            }
-            if duty == Duty::Drained
-                && !may_strand
-                && let Some((topic, index)) = self.stranded_on(node).next()
-            {
-                let partition = format!("{}-{index}", topic.name);
-                return refuse(format!("all other nodes of {partition} are drained, so none can become its leader"));
-            }
-            self.duties.insert(node, duty);
-        }
-        let id = self.operations.last_key_value().map_or(0, |(last, _)| *last) + 1;
-        let total = total.max(moves.len() as u32);
-        let bytes = moves.iter().map(|one| one.bytes).sum();
-        let operation = Operation {
-            id,
-            token,
-            kind,
-            state: OperationState::Running,
-            started_ms,
-            changed_ms: started_ms,
-            moves,
-            done: BTreeSet::new(),
-            total,
-            finished: 0,
-            bytes,
-            bytes_done: 0,
-            note: String::new(),
-        };
-        self.operations.insert(id, Arc::new(operation));
-        self.forget_operations();
-        Ok(id)
-    }
-
     /// The partitions of `node` that no other node may lead: they have no other replica, or only drained ones.
     pub fn stranded_on(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex)> {
         let leads = move |other: NodeId| other != node && self.duty(other).is_none();
@@ -303,52 +215,145 @@ impl Image {
         let stranded = self.groups_of_node(node).filter(move |(_, _, partition)| !led(partition));
         stranded.map(|(topic, index, _)| (topic, index))
     }
+}
 
-    /// Drops the oldest ended operations. The newest always stays, so that no id is reused.
-    fn forget_operations(&mut self) {
-        let ended = self.operations.values().filter(|operation| operation.state.is_end());
-        let ended: Vec<u64> = ended.map(|operation| operation.id).collect();
-        let surplus = ended.len().saturating_sub(limits::OPERATIONS_KEPT);
-        for id in ended.into_iter().take(surplus) {
-            self.operations.remove(&id);
+pub(super) fn operate(image: &mut Image, operate: Operate, now_ms: i64) -> Result<u64, Error> {
+    match operate {
+        Operate::Start { token, kind, moves, total } => {
+            start_operation(image, Start { token, kind, moves, total, may_strand: false }, now_ms)
         }
+        Operate::Drain(Named(Drain { token, node, total })) => {
+            let kind = OperationKind::Drain(node);
+            start_operation(image, Start { token, kind, moves: Vec::new(), total, may_strand: true }, now_ms)
+        }
+        Operate::ForgetFounders => {
+            image.founders = image.founders.min(image.nodes.len() as u32);
+            Ok(0)
+        }
+        Operate::Steer { id, to: OperationState::Finished, .. }
+            if image.operations.get(&id).is_some_and(|operation| operation.has_late_replica(image)) =>
+        {
+            Err(Error::new(Code::InvalidRequest, "the decommissioned node has received a new replica".to_owned()))
+        }
+        Operate::Steer { id, to, note } => change_operation(image, id, now_ms, |operation| {
+            operation.note = note;
+            if to.is_end() { operation.end(to) } else { operation.state = to }
+        }),
+        Operate::Progress(progress) => {
+            change_operation(image, progress.id, now_ms, |operation| operation.take(progress))
+        }
+        Operate::Restore(node) => restore_node(image, node, now_ms),
     }
+}
 
-    fn change_operation(&mut self, id: u64, now_ms: i64, change: impl FnOnce(&mut Operation)) -> Result<u64, Error> {
-        let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
-        // An ended operation keeps moves from storage level 3 on.
-        let kept = if self.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
-        let Some(operation) = self.operations.get_mut(&id) else {
-            return refuse(format!("there is no operation {id}"));
-        };
-        if operation.state.is_end() {
-            return refuse(format!("operation {id} has ended"));
-        }
-        let operation = Arc::make_mut(operation);
-        operation.changed_ms = now_ms;
-        change(operation);
-        if operation.state.is_end() {
-            operation.moves.truncate(kept);
-            operation.moves.shrink_to_fit();
-            operation.done.retain(|place| (*place as usize) < kept);
-        }
-        Ok(id)
+fn start_operation(image: &mut Image, start: Start, started_ms: i64) -> Result<u64, Error> {
+    let Start { token, kind, moves, total, may_strand } = start;
+    if let Some(known) = image.operations.values().find(|known| known.token == token) {
+        return Ok(known.id);
     }
+    let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+    if moves.len() > limits::OPERATION_MOVES_MAX {
+        return refuse(format!(
+            "{} moves exceed the limit of {} per operation",
+            moves.len(),
+            limits::OPERATION_MOVES_MAX
+        ));
+    }
+    if let Some(other) = image.open_operations().find(|other| other.kind == kind && kind != OperationKind::Move) {
+        return refuse(format!("operation {} of the same kind is still in progress", other.id));
+    }
+    if image.open_operations().count() >= limits::OPERATIONS_OPEN_MAX {
+        return refuse(format!("the limit of {} unfinished operations is reached", limits::OPERATIONS_OPEN_MAX));
+    }
+    if let Some(node) = kind.node() {
+        if !image.nodes.contains_key(&node) {
+            return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
+        }
+        let duty = if matches!(kind, OperationKind::Drain(_)) { Duty::Drained } else { Duty::Leaving };
+        if duty == Duty::Drained && image.duty(node) == Some(Duty::Leaving) {
+            return refuse(format!("node {node} is being decommissioned, which includes draining it"));
+        }
+        if duty == Duty::Drained
+            && !may_strand
+            && let Some((topic, index)) = image.stranded_on(node).next()
+        {
+            let partition = format!("{}-{index}", topic.name);
+            return refuse(format!("all other nodes of {partition} are drained, so none can become its leader"));
+        }
+        image.duties.insert(node, duty);
+    }
+    let id = image.operations.last_key_value().map_or(0, |(last, _)| *last) + 1;
+    let total = total.max(moves.len() as u32);
+    let bytes = moves.iter().map(|one| one.bytes).sum();
+    let operation = Operation {
+        id,
+        token,
+        kind,
+        state: OperationState::Running,
+        started_ms,
+        changed_ms: started_ms,
+        moves,
+        done: BTreeSet::new(),
+        total,
+        finished: 0,
+        bytes,
+        bytes_done: 0,
+        note: String::new(),
+    };
+    image.operations.insert(id, Arc::new(operation));
+    forget_operations(image);
+    Ok(id)
+}
 
-    fn restore_node(&mut self, node: NodeId, now_ms: i64) -> Result<u64, Error> {
-        if self.duties.remove(&node).is_none() {
-            return Err(Error::new(Code::InvalidRequest, format!("node {node} is already in service")));
-        }
-        let about = |operation: &&Arc<Operation>| operation.kind.node() == Some(node);
-        let open: Vec<u64> = self.open_operations().filter(about).map(|operation| operation.id).collect();
-        for id in &open {
-            self.change_operation(*id, now_ms, |operation| {
-                operation.end(OperationState::Cancelled);
-                operation.note = format!("node {node} serves again");
-            })?;
-        }
-        Ok(open.last().copied().unwrap_or(0))
+/// Drops the oldest ended operations. The newest always stays, so that no id is reused.
+fn forget_operations(image: &mut Image) {
+    let ended = image.operations.values().filter(|operation| operation.state.is_end());
+    let ended: Vec<u64> = ended.map(|operation| operation.id).collect();
+    let surplus = ended.len().saturating_sub(limits::OPERATIONS_KEPT);
+    for id in ended.into_iter().take(surplus) {
+        image.operations.remove(&id);
     }
+}
+
+fn change_operation(
+    image: &mut Image,
+    id: u64,
+    now_ms: i64,
+    change: impl FnOnce(&mut Operation),
+) -> Result<u64, Error> {
+    let refuse = |message: String| Err(Error::new(Code::InvalidRequest, message));
+    // An ended operation keeps moves from storage level 3 on.
+    let kept = if image.has_level3() { limits::OPERATION_MOVES_KEPT } else { 0 };
+    let Some(operation) = image.operations.get_mut(&id) else {
+        return refuse(format!("there is no operation {id}"));
+    };
+    if operation.state.is_end() {
+        return refuse(format!("operation {id} has ended"));
+    }
+    let operation = Arc::make_mut(operation);
+    operation.changed_ms = now_ms;
+    change(operation);
+    if operation.state.is_end() {
+        operation.moves.truncate(kept);
+        operation.moves.shrink_to_fit();
+        operation.done.retain(|place| (*place as usize) < kept);
+    }
+    Ok(id)
+}
+
+fn restore_node(image: &mut Image, node: NodeId, now_ms: i64) -> Result<u64, Error> {
+    if image.duties.remove(&node).is_none() {
+        return Err(Error::new(Code::InvalidRequest, format!("node {node} is already in service")));
+    }
+    let about = |operation: &&Arc<Operation>| operation.kind.node() == Some(node);
+    let open: Vec<u64> = image.open_operations().filter(about).map(|operation| operation.id).collect();
+    for id in &open {
+        change_operation(image, *id, now_ms, |operation| {
+            operation.end(OperationState::Cancelled);
+            operation.note = format!("node {node} serves again");
+        })?;
+    }
+    Ok(open.last().copied().unwrap_or(0))
 }
 
 #[cfg(test)]

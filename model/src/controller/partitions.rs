@@ -7,7 +7,7 @@ use crate::controller::internal::refuse_change;
 use crate::controller::placement::{Loads, Terms};
 use crate::controller::topics::{check_partition_count, unknown_topic};
 use crate::controller::topology::refuse_growth;
-use crate::controller::{Code, Error, Image, Topic};
+use crate::controller::{Code, Error, Image, Topic, topics};
 use crate::ids::NodeId;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,39 +26,37 @@ pub struct MorePartitions {
     pub assignments: Option<Vec<Vec<NodeId>>>,
 }
 
-impl Image {
-    pub(super) fn create_partitions(&mut self, create: CreatePartitions, terms: &Terms) -> Vec<Result<(), Error>> {
-        let mut loads = Loads::of(self, terms);
-        create.topics.iter().map(|more| self.grow_topic(more, &mut loads)).collect()
-    }
+pub(super) fn create_partitions(image: &mut Image, create: CreatePartitions, terms: &Terms) -> Vec<Result<(), Error>> {
+    let mut loads = Loads::of(image, terms);
+    create.topics.iter().map(|more| grow_topic(image, more, &mut loads)).collect()
+}
 
-    fn grow_topic(&mut self, more: &MorePartitions, loads: &mut Loads) -> Result<(), Error> {
-        let topic = self.topic(&more.topic).ok_or_else(|| unknown_topic(&more.topic))?.clone();
-        refuse_change(&topic)?;
-        refuse_growth(self, &topic)?;
-        let known = topic.partitions.len();
-        let added = check_growth(known as i32, more.count)?;
-        let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());
-        let placed = match &more.assignments {
-            None => {
-                let mut draft = loads.clone();
-                let placed = draft.place(added, replication)?;
-                *loads = draft;
-                placed
-            }
-            Some(chosen) => {
-                check_chosen(chosen, added, replication, loads)?;
-                chosen.iter().for_each(|replicas| loads.add(replicas));
-                chosen.clone()
-            }
-        };
-        let more = self.number(placed, known)?;
-        let mut grown = Topic::clone(&topic);
-        grown.partitions.extend(more);
-        check!(grown.partitions.len() == known + added, TopicIndexesAgree, "{} grew by another number", topic.name);
-        self.put_topic(grown);
-        Ok(())
-    }
+fn grow_topic(image: &mut Image, more: &MorePartitions, loads: &mut Loads) -> Result<(), Error> {
+    let topic = image.topic(&more.topic).ok_or_else(|| unknown_topic(&more.topic))?.clone();
+    refuse_change(&topic)?;
+    refuse_growth(image, &topic)?;
+    let known = topic.partitions.len();
+    let added = check_growth(known as i32, more.count)?;
+    let replication = topic.partitions.first().map_or(1, |partition| partition.wanted().count());
+    let placed = match &more.assignments {
+        None => {
+            let mut draft = loads.clone();
+            let placed = draft.place(added, replication)?;
+            *loads = draft;
+            placed
+        }
+        Some(chosen) => {
+            check_chosen(chosen, added, replication, loads)?;
+            chosen.iter().for_each(|replicas| loads.add(replicas));
+            chosen.clone()
+        }
+    };
+    let more = topics::assign_groups(image, placed, known)?;
+    let mut grown = Topic::clone(&topic);
+    grown.partitions.extend(more);
+    check!(grown.partitions.len() == known + added, TopicIndexesAgree, "{} grew by another number", topic.name);
+    image.put_topic(grown);
+    Ok(())
 }
 
 fn check_growth(known: i32, asked: i32) -> Result<usize, Error> {

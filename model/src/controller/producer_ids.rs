@@ -23,20 +23,21 @@ pub struct ProducerIdBlock {
     pub count: i64,
 }
 
-impl Image {
-    pub(super) fn allocate_producer_ids(&mut self, allocate: AllocateProducerIds) -> Result<ProducerIdBlock, Error> {
-        let AllocateProducerIds { node, count } = allocate;
-        if !self.nodes.contains_key(&node) {
-            return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
-        }
-        if !(1..=limits::PRODUCER_ID_BLOCK_MAX).contains(&count) {
-            let message = format!("a block must have 1 to {} ids, not {count}", limits::PRODUCER_ID_BLOCK_MAX);
-            return Err(Error::new(Code::InvalidRequest, message));
-        }
-        let first = if planted::is(Bug::ProducerIdsReused) { 0 } else { self.next_producer_id };
-        let exhausted = || Error::new(Code::PolicyViolation, "the cluster has used up its producer ids");
-        self.next_producer_id = first.checked_add(count).ok_or_else(exhausted)?;
-        check!(self.next_producer_id > first, ProducerIdNeverReused, "{count} ids from {first}");
-        Ok(ProducerIdBlock { first, count })
+pub(super) fn allocate_producer_ids(
+    image: &mut Image,
+    allocate: AllocateProducerIds,
+) -> Result<ProducerIdBlock, Error> {
+    let AllocateProducerIds { node, count } = allocate;
+    if !image.nodes.contains_key(&node) {
+        return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
     }
+    if !(1..=limits::PRODUCER_ID_BLOCK_MAX).contains(&count) {
+        let message = format!("a block must have 1 to {} ids, not {count}", limits::PRODUCER_ID_BLOCK_MAX);
+        return Err(Error::new(Code::InvalidRequest, message));
+    }
+    let first = if planted::is(Bug::ProducerIdsReused) { 0 } else { image.next_producer_id };
+    let exhausted = || Error::new(Code::PolicyViolation, "the cluster has used up its producer ids");
+    image.next_producer_id = first.checked_add(count).ok_or_else(exhausted)?;
+    check!(image.next_producer_id > first, ProducerIdNeverReused, "{count} ids from {first}");
+    Ok(ProducerIdBlock { first, count })
 }

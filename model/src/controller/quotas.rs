@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use change::QuotaChange;
 pub use disk::DiskTenants;
+pub(super) use section::{drop_limits_of, set_quotas};
 
 /// The stored value of 1.
 pub const QUOTA_UNIT: u64 = 1_000;

@@ -24,6 +24,7 @@ use super::topology::TopologyChange;
 use super::{Duty, Image, Operate, Operation, OperationState, Snapshot, TopologyCommand};
 use crate::balance::Move;
 use crate::check;
+use crate::controller::{operations, retired, topology};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 
 pub use survey::{LogPosition, NodeSurvey, RecoveryRecord, StoredReplica, Survey};
@@ -210,7 +211,7 @@ fn release_nodes(image: &mut Image, terms: &Terms) {
     for vhost in vhosts {
         for &node in &terms.dead {
             let change = TopologyChange::DropOwned { node, but: None };
-            image.change_topology(TopologyCommand { vhost: vhost.clone(), change }, terms);
+            topology::change_topology(image, TopologyCommand { vhost: vhost.clone(), change }, terms);
         }
     }
 
@@ -221,7 +222,7 @@ fn release_nodes(image: &mut Image, terms: &Terms) {
         if is_about_dead_node || operation.left().any(|(_, one)| is_moved(one)) {
             let note = "a recovery removed a node that the operation involves".to_owned();
             let cancel = Operate::Steer { id: operation.id, to: OperationState::Cancelled, note };
-            let _cannot_fail = image.operate(cancel, operation.changed_ms);
+            let _cannot_fail = operations::operate(image, cancel, operation.changed_ms);
         }
     }
 }
@@ -270,7 +271,7 @@ fn retire_nodes(image: &mut Image, terms: &Terms) {
             Arc::make_mut(registered).incarnation += INCARNATIONS_SKIPPED;
         }
         image.duties.insert(node, Duty::Leaving);
-        let (is_removed, outcome) = image.remove_node(node, terms);
+        let (is_removed, outcome) = retired::remove_node(image, node, terms);
         check!(is_removed, PlacementDistinct, "{outcome:?}");
     }
     image.founders = image.founders.min(image.nodes.len() as u32);

@@ -169,87 +169,90 @@ pub struct ReportReplicas {
     pub voters: BTreeSet<ReplicaId>,
 }
 
-impl Image {
-    pub(super) fn alter_replicas(&mut self, alter: AlterReplicas, terms: &Terms) -> Vec<Result<(), Error>> {
-        let AlterReplicas { changes, may_change_count } = alter;
-        changes.iter().map(|change| self.alter(change, may_change_count, &Loads::of(self, terms))).collect()
-    }
+pub(super) fn alter_replicas(image: &mut Image, alter: AlterReplicas, terms: &Terms) -> Vec<Result<(), Error>> {
+    let AlterReplicas { changes, may_change_count } = alter;
+    changes.iter().map(|change| alter_partition(image, change, may_change_count, &Loads::of(image, terms))).collect()
+}
 
-    fn alter(&mut self, change: &ReplicaChange, may_change_count: bool, loads: &Loads) -> Result<(), Error> {
-        let topic = self.any_topic(&change.topic).ok_or_else(|| unknown_topic(&change.topic))?.clone();
-        let unknown = || {
-            let message = format!("Topic '{}' has no partition {}.", change.topic, change.index);
-            Error::new(Code::UnknownTopic, message)
-        };
-        let mut partition = topic.partition(change.index).ok_or_else(unknown)?.clone();
-        if let Some(seen) = change.revision.filter(|seen| *seen != partition.revision) {
-            let message = format!("The placement has revision {}, not {seen}.", partition.revision);
-            return Err(Error::new(Code::InvalidUpdateVersion, message));
-        }
-        match &change.to {
-            Wanted::On(nodes) => {
-                loads.check_wanted(nodes, &partition.nodes())?;
-                let (count, known) = (nodes.len(), partition.before().count());
-                if !may_change_count && count != known {
-                    let message = format!("The partition has {known} replica(s), but {count} were requested.");
-                    return Err(Error::new(Code::InvalidReplicationFactor, message));
-                }
-                let wanted = partition.on(nodes);
-                if partition.wanted().eq(wanted.iter().copied()) {
-                    return Ok(());
-                }
-                partition.want(wanted);
-            }
-            Wanted::Before if !partition.is_changing => {
-                let message = "No reassignment of the partition is in progress.";
-                return Err(Error::new(Code::NoReassignmentInProgress, message));
-            }
-            Wanted::Before => {
-                let before: Vec<ReplicaId> = partition.before().collect();
-                if let Some(lost) = before.iter().find(|old| partition.replica_on(old.node()) != Some(**old)) {
-                    let message = format!("Replica {lost} no longer exists, so its replacement cannot be canceled.");
-                    return Err(Error::new(Code::InvalidReplicaAssignment, message));
-                }
-                if partition.wanted().eq(before.iter().copied()) {
-                    return Ok(());
-                }
-                partition.want(before);
-            }
-            Wanted::Renewed(node) => {
-                if !partition.outlives(*node) || !partition.renew(*node) {
-                    let message = format!("Node {node} has no replica that can be rebuilt from the other replicas.");
-                    return Err(Error::new(Code::InvalidReplicaAssignment, message));
-                }
-            }
-        }
-        self.replace(&topic, change.index, partition);
-        Ok(())
+fn alter_partition(
+    image: &mut Image,
+    change: &ReplicaChange,
+    may_change_count: bool,
+    loads: &Loads,
+) -> Result<(), Error> {
+    let topic = image.any_topic(&change.topic).ok_or_else(|| unknown_topic(&change.topic))?.clone();
+    let unknown = || {
+        let message = format!("Topic '{}' has no partition {}.", change.topic, change.index);
+        Error::new(Code::UnknownTopic, message)
+    };
+    let mut partition = topic.partition(change.index).ok_or_else(unknown)?.clone();
+    if let Some(seen) = change.revision.filter(|seen| *seen != partition.revision) {
+        let message = format!("The placement has revision {}, not {seen}.", partition.revision);
+        return Err(Error::new(Code::InvalidUpdateVersion, message));
     }
+    match &change.to {
+        Wanted::On(nodes) => {
+            loads.check_wanted(nodes, &partition.nodes())?;
+            let (count, known) = (nodes.len(), partition.before().count());
+            if !may_change_count && count != known {
+                let message = format!("The partition has {known} replica(s), but {count} were requested.");
+                return Err(Error::new(Code::InvalidReplicationFactor, message));
+            }
+            let wanted = partition.on(nodes);
+            if partition.wanted().eq(wanted.iter().copied()) {
+                return Ok(());
+            }
+            partition.want(wanted);
+        }
+        Wanted::Before if !partition.is_changing => {
+            let message = "No reassignment of the partition is in progress.";
+            return Err(Error::new(Code::NoReassignmentInProgress, message));
+        }
+        Wanted::Before => {
+            let before: Vec<ReplicaId> = partition.before().collect();
+            if let Some(lost) = before.iter().find(|old| partition.replica_on(old.node()) != Some(**old)) {
+                let message = format!("Replica {lost} no longer exists, so its replacement cannot be canceled.");
+                return Err(Error::new(Code::InvalidReplicaAssignment, message));
+            }
+            if partition.wanted().eq(before.iter().copied()) {
+                return Ok(());
+            }
+            partition.want(before);
+        }
+        Wanted::Renewed(node) => {
+            if !partition.outlives(*node) || !partition.renew(*node) {
+                let message = format!("Node {node} has no replica that can be rebuilt from the other replicas.");
+                return Err(Error::new(Code::InvalidReplicaAssignment, message));
+            }
+        }
+    }
+    replace(image, &topic, change.index, partition);
+    Ok(())
+}
 
-    /// Puts a changed placement in the place of the old one.
-    pub(super) fn replace(&mut self, topic: &Topic, index: PartitionIndex, partition: Partition) {
-        let holders: BTreeSet<&ReplicaId> = partition.replicas.iter().collect();
-        check!(holders.len() == partition.replicas.len(), PlacementDistinct, "{partition:?}");
-        let mut changed = Topic::clone(topic);
-        if let Some(place) = usize::try_from(index.0).ok().and_then(|index| changed.partitions.get_mut(index)) {
-            *place = partition;
-        }
-        self.put_topic(changed);
+/// Puts a changed placement in the place of the old one.
+pub(super) fn replace(image: &mut Image, topic: &Topic, index: PartitionIndex, partition: Partition) {
+    let holders: BTreeSet<&ReplicaId> = partition.replicas.iter().collect();
+    check!(holders.len() == partition.replicas.len(), PlacementDistinct, "{partition:?}");
+    let mut changed = Topic::clone(topic);
+    if let Some(place) = usize::try_from(index.0).ok().and_then(|index| changed.partitions.get_mut(index)) {
+        *place = partition;
     }
+    image.put_topic(changed);
+}
 
-    /// Whether the report finished a change.
-    pub(super) fn report_replicas(&mut self, report: &ReportReplicas) -> bool {
-        let Some((topic, index)) = self.partition_of_group(report.group) else { return false };
-        let (topic, Some(partition)) = (topic.clone(), topic.partition(index)) else { return false };
-        let reached = partition.wanted().collect::<BTreeSet<_>>() == report.voters;
-        if !partition.is_changing || partition.revision != report.revision || !reached {
-            return false;
-        }
-        let replicas = partition.wanted().collect();
-        let (adding, removing) = (BTreeSet::new(), BTreeSet::new());
-        let (is_changing, is_settled) = (false, true);
-        let finished = Partition { replicas, adding, removing, is_changing, is_settled, ..partition.clone() };
-        self.replace(&topic, index, finished);
-        true
+/// Whether the report finished a change.
+pub(super) fn report_replicas(image: &mut Image, report: &ReportReplicas) -> bool {
+    let Some((topic, index)) = image.partition_of_group(report.group) else { return false };
+    let (topic, Some(partition)) = (topic.clone(), topic.partition(index)) else { return false };
+    let reached = partition.wanted().collect::<BTreeSet<_>>() == report.voters;
+    if !partition.is_changing || partition.revision != report.revision || !reached {
+        return false;
     }
+    let replicas = partition.wanted().collect();
+    let (adding, removing) = (BTreeSet::new(), BTreeSet::new());
+    let (is_changing, is_settled) = (false, true);
+    let finished = Partition { replicas, adding, removing, is_changing, is_settled, ..partition.clone() };
+    replace(image, &topic, index, finished);
+    true
 }

@@ -84,27 +84,27 @@ impl Image {
         against.extend(about.map(|operation| format!("operation {} on the node is still in progress", operation.id)));
         against
     }
+}
 
-    pub(super) fn remove_node(&mut self, node: NodeId, terms: &Terms) -> (bool, Outcome) {
-        let result = self.try_remove(node, terms);
-        (result.is_ok(), Outcome::Node(result))
-    }
+pub(super) fn remove_node(image: &mut Image, node: NodeId, terms: &Terms) -> (bool, Outcome) {
+    let result = try_remove(image, node, terms);
+    (result.is_ok(), Outcome::Node(result))
+}
 
-    fn try_remove(&mut self, node: NodeId, terms: &Terms) -> Result<u64, Error> {
-        let Some(known) = self.nodes.get(&node).cloned() else {
-            return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
-        };
-        let against = self.stands_against_removal(node, terms.dead.contains(&node));
-        if !against.is_empty() {
-            let message = format!("node {node} cannot be removed: {}", against.join(", "));
-            return Err(Error::new(Code::InvalidRequest, message));
-        }
-        self.nodes.remove(&node);
-        self.duties.remove(&node);
-        Arc::make_mut(&mut self.settings).nodes.remove(&node);
-        Arc::make_mut(&mut self.retired).add(&known);
-        Ok(known.epoch)
+fn try_remove(image: &mut Image, node: NodeId, terms: &Terms) -> Result<u64, Error> {
+    let Some(known) = image.nodes.get(&node).cloned() else {
+        return Err(Error::new(Code::NodeNotRegistered, format!("node {node} is not registered")));
+    };
+    let against = image.stands_against_removal(node, terms.dead.contains(&node));
+    if !against.is_empty() {
+        let message = format!("node {node} cannot be removed: {}", against.join(", "));
+        return Err(Error::new(Code::InvalidRequest, message));
     }
+    image.nodes.remove(&node);
+    image.duties.remove(&node);
+    Arc::make_mut(&mut image.settings).nodes.remove(&node);
+    Arc::make_mut(&mut image.retired).add(&known);
+    Ok(known.epoch)
 }
 
 #[cfg(test)]

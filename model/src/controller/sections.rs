@@ -62,10 +62,10 @@ impl Image {
     pub fn archive_settings(&self) -> Option<ArchiveSettings> {
         self.settings.sections.archive
     }
+}
 
-    /// Tells whether the settings have changed.
-    pub(super) fn set_archive(&mut self, settings: ArchiveSettings) -> bool {
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        sections.archive.replace(settings) != Some(settings)
-    }
+/// Tells whether the settings have changed.
+pub(super) fn set_archive(image: &mut Image, settings: ArchiveSettings) -> bool {
+    let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
+    sections.archive.replace(settings) != Some(settings)
 }

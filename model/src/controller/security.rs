@@ -24,6 +24,7 @@ pub use change::{Presence, SecurityChange, Update, UserChange};
 pub use grant::{Grant, GrantPlace};
 pub use right::{CLUSTER_NAME, DEFAULT_EXCHANGE, Kind, Operation, Resource, Right};
 pub use rules::Rules;
+pub(super) use section::{drop_grants_in, secure};
 pub use user::{Algorithm, Nkey, Password, Role, SaltedHash, ScramKeys, TokenBinding, User, check_user_name};
 
 /// The section of the image.

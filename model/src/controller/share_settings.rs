@@ -5,9 +5,10 @@ use crate::config::share::{
     DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC, DEAD_LETTER_VALUES, OFFSET_RESET, ORDERED_BY, OffsetReset, PINS,
     RETRY_BACKOFF, RETRY_BACKOFF_MAX, TAKES_DEAD_LETTERS,
 };
+use crate::controller::ConfigResource;
+use crate::controller::describe::EffectiveConfigs;
 use crate::controller::features::SHARE_VERSION;
 use crate::controller::image::Settings;
-use crate::controller::{ConfigResource, Image};
 use crate::cursor::ackset::Backoff;
 use crate::ids::NodeId;
 use crate::stream::OrderedBy;
@@ -29,10 +30,10 @@ pub struct ShareSettings {
     pub backoff: Option<Backoff>,
 }
 
-impl Image {
-    pub fn share_settings(&self, group: &str) -> ShareSettings {
+impl EffectiveConfigs<'_> {
+    pub fn share_settings(self, group: &str) -> ShareSettings {
         let value = |name: &str| self.group_value(group, name, None);
-        let has_letters = self.feature(SHARE_VERSION) >= 2 && !value(DEAD_LETTER_TOPIC).is_empty();
+        let has_letters = self.image.feature(SHARE_VERSION) >= 2 && !value(DEAD_LETTER_TOPIC).is_empty();
         let backoff = Backoff {
             first_ms: value(RETRY_BACKOFF).parse().unwrap_or(0),
             max_ms: value(RETRY_BACKOFF_MAX).parse().unwrap_or(0),
@@ -55,16 +56,16 @@ impl Image {
 
     /// How long a silent member stays. A value that was stored below storage level 5, or a changed default, may not
     /// outlast the time between two heartbeats, and would expel every member.
-    pub fn share_session_ms(&self, group: &str, coordinator: NodeId) -> i64 {
+    pub fn share_session_ms(self, group: &str, coordinator: NodeId) -> i64 {
         let number = |name: &str| self.group_value(group, name, Some(coordinator)).parse::<i64>().unwrap_or(0);
         let (session, heartbeat) = (number("share.session.timeout.ms"), number("share.heartbeat.interval.ms"));
         if session > heartbeat { session } else { 2 * heartbeat }
     }
 
     /// Whether a topic exists, and meets Kafka's two conditions for the dead letters of share groups (KIP-1191).
-    pub fn takes_share_letters(&self, name: &str) -> bool {
+    pub fn takes_share_letters(self, name: &str) -> bool {
         name.starts_with(self.broker_value(DEAD_LETTER_PREFIX, None))
-            && self.topic(name).is_some_and(|topic| self.topic_value(topic, TAKES_DEAD_LETTERS, None) == "true")
+            && self.image.topic(name).is_some_and(|topic| self.topic_value(topic, TAKES_DEAD_LETTERS, None) == "true")
     }
 }
 

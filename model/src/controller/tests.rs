@@ -320,7 +320,7 @@ fn every_key_is_described_with_its_source() {
     apply(&mut machine, set(ConfigResource::Node(NodeId(1)), "log.retention.ms", "5000"));
     let image = machine.image();
     let statics = Configs::from([("node.id".to_owned(), "1".to_owned())]);
-    let all = image.describe_topic(image.topic("t").unwrap(), Some(NodeId(1)), &statics);
+    let all = image.configs().describe_topic(image.topic("t").unwrap(), Some(NodeId(1)), &statics);
     assert_eq!(all.len(), crate::config::TOPIC_KEYS.len() - 1, "one key needs level 5");
     let one = |name| all.iter().find(|described| described.key.name == name).unwrap();
     assert_eq!(
@@ -332,12 +332,12 @@ fn every_key_is_described_with_its_source() {
     assert_eq!(sources, [(own, Source::Topic), (broker, Source::Node), (broker, Source::Default)]);
     assert_eq!(one("retention.ms").value.as_deref(), Some("1000"));
     assert_eq!(one("remote.storage.enable").source, Source::Default);
-    assert_eq!(image.max_message_bytes(image.topic("t").unwrap(), Some(NodeId(1))), 2000);
+    assert_eq!(image.configs().max_message_bytes(image.topic("t").unwrap(), Some(NodeId(1))), 2000);
     for described in &all {
-        let effective = image.topic_value(image.topic("t").unwrap(), described.key.name, Some(NodeId(1)));
+        let effective = image.configs().topic_value(image.topic("t").unwrap(), described.key.name, Some(NodeId(1)));
         assert_eq!(described.value.as_deref(), Some(effective), "{}", described.key.name);
     }
-    let node = image.describe_broker(Some(NodeId(1)), &statics);
+    let node = image.configs().describe_broker(Some(NodeId(1)), &statics);
     let id = node.iter().find(|described| described.key.name == "node.id").unwrap();
     assert_eq!((id.value.as_deref(), id.source), (Some("1"), Source::Static));
 }

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::check;
+use crate::controller::configs::rules;
 use crate::controller::image::Configs;
 use crate::controller::internal::refuse_change;
 use crate::controller::placement::{Loads, Terms};
-use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic};
+use crate::controller::{Code, ConfigResource, Error, Image, Partition, Topic, internal};
 use crate::ids::{GroupId, NodeId, TopicId};
-use crate::limits;
 use crate::planted::{self, Bug};
+use crate::{check, limits};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
@@ -94,155 +94,163 @@ pub fn check_topic_name(name: &str) -> Result<(), Error> {
 }
 
 impl Image {
-    pub(super) fn create_topics(&mut self, create: CreateTopics, terms: &Terms) -> Vec<Result<CreatedTopic, Error>> {
-        let CreateTopics { topics, auto, .. } = create;
-        let mut seen = BTreeSet::new();
-        let twice: BTreeSet<String> =
-            topics.iter().filter(|topic| !seen.insert(topic.name.as_str())).map(|topic| topic.name.clone()).collect();
-        let mut loads = Loads::of(self, terms);
-        let mut results = Vec::with_capacity(topics.len());
-        for (place, topic) in topics.into_iter().enumerate() {
-            results.push(if twice.contains(&topic.name) && !auto {
-                Err(Error::new(Code::InvalidRequest, format!("Duplicate topic name '{}'.", topic.name)))
-            } else if auto && place >= limits::AUTO_CREATED_PER_ENTRY_MAX {
-                let message = format!("more than {} topics in one request", limits::AUTO_CREATED_PER_ENTRY_MAX);
-                Err(Error::new(Code::PolicyViolation, message))
-            } else {
-                self.create_topic(topic, &mut loads)
-            });
-        }
-        results
-    }
-
-    fn create_topic(&mut self, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
-        // A retry after a lost reply carries the same id, and gets the first result.
-        let made = self.made(new.id).filter(|made| made.name == new.name && !planted::is(Bug::CreationForgotten));
-        if let Some(made) = made {
-            return Ok(made);
-        }
-        self.check_new_topic(&new)?;
-        self.add_topic(new, loads)
-    }
-
-    /// Places and adds a topic whose name, id and configs are known to be good.
-    pub(super) fn add_topic(&mut self, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
-        let placed = match new.assignments.is_empty() {
-            true => self.place_topic(&new, loads)?,
-            false => check_assignments(&new, loads)?,
-        };
-        let replication = placed.first().map_or(0, Vec::len) as i16;
-        let partitions = self.number(placed, 0)?;
-        if !new.assignments.is_empty() {
-            partitions.iter().for_each(|partition| loads.add(&partition.nodes()));
-        }
-        let count = partitions.len() as i32;
-        let created = CreatedTopic { name: new.name.clone(), id: new.id, partitions: count, replication };
-        self.put_topic(Topic { id: new.id, name: new.name, configs: new.configs, partitions });
-        Ok(created)
-    }
-
-    fn check_new_topic(&self, new: &NewTopic) -> Result<(), Error> {
-        check_topic_name(&new.name)?;
-        if self.topic(&new.name).is_some() {
-            return Err(Error::new(Code::TopicAlreadyExists, format!("Topic '{}' already exists.", new.name)));
-        }
-        if let Some(other) = self.indexes.colliding(&new.name) {
-            let message = format!("Topic '{}' collides with existing topic: {}", new.name, other.name);
-            return Err(Error::new(Code::InvalidTopic, message));
-        }
-        if new.id.is_zero() || self.topic_by_id(new.id).is_some() {
-            return Err(Error::new(Code::InvalidRequest, format!("topic id {} is in use", new.id)));
-        }
-        if self.topics.len() >= limits::TOPICS_MAX {
-            return Err(Error::new(
-                Code::PolicyViolation,
-                format!("the cluster has reached its limit of {} topics", limits::TOPICS_MAX),
-            ));
-        }
-        self.check_configs(&ConfigResource::Topic(new.name.clone()), &Configs::new(), &new.configs)
-    }
-
-    fn place_topic(&self, new: &NewTopic, loads: &mut Loads) -> Result<Vec<Vec<NodeId>>, Error> {
-        let partitions = match new.partitions {
-            -1 => self.default_partitions_of(&new.name),
-            1.. => new.partitions,
-            _ => {
-                let message = "Number of partitions was set to an invalid non-positive value.";
-                return Err(Error::new(Code::InvalidPartitions, message));
-            }
-        };
-        check_partition_count(partitions)?;
-        let replication = match new.replication {
-            -1 => self.default_replication_of(&new.name),
-            1.. => new.replication as usize,
-            _ => {
-                let message = "Replication factor must be larger than 0, or -1 to use the default value.";
-                return Err(Error::new(Code::InvalidReplicationFactor, message));
-            }
-        };
-        let mut draft = loads.clone();
-        let placed = draft.place(partitions as usize, replication)?;
-        *loads = draft;
-        Ok(placed)
-    }
-
-    /// Gives each placed partition its Raft group.
-    pub(super) fn number(&mut self, placed: Vec<Vec<NodeId>>, known: usize) -> Result<Vec<Partition>, Error> {
-        let exhausted = || Error::new(Code::PolicyViolation, "the cluster has used up its Raft group ids");
-        let first = self.take_groups(placed.len()).ok_or_else(exhausted)?;
-        let numbered: Vec<Partition> = placed
-            .into_iter()
-            .enumerate()
-            .map(|(place, replicas)| Partition::new(GroupId(first.0 + place as u32), &replicas))
-            .collect();
-        let given = numbered.last().map_or(first.0, |last| last.group.0 + 1);
-        check!(given == self.next_group.0, GroupNeverReused, "after {known}: {given} and {}", self.next_group);
-        Ok(numbered)
-    }
-
     /// Partitions of a topic made without a count.
     pub fn default_partitions(&self) -> i32 {
-        self.broker_value("num.partitions", None).parse().unwrap_or(limits::DEFAULT_PARTITIONS)
+        self.configs().broker_value("num.partitions", None).parse().unwrap_or(limits::DEFAULT_PARTITIONS)
     }
 
     /// The configured replication factor, capped at the number of nodes. Founders count before they register, so that a
     /// topic created during startup does not stay under-replicated.
     pub fn default_replication(&self) -> usize {
-        self.replication_by("default.replication.factor")
+        replication_by(self, "default.replication.factor")
     }
+}
 
-    /// The replication factor in `key`, capped as in [`Self::default_replication`].
-    pub(super) fn replication_by(&self, key: &str) -> usize {
-        let nodes = self.nodes.len().max(self.founders as usize);
-        self.replication_wanted(key).min(nodes).max(1)
+pub(super) fn create_topics(
+    image: &mut Image,
+    create: CreateTopics,
+    terms: &Terms,
+) -> Vec<Result<CreatedTopic, Error>> {
+    let CreateTopics { topics, auto, .. } = create;
+    let mut seen = BTreeSet::new();
+    let twice: BTreeSet<String> =
+        topics.iter().filter(|topic| !seen.insert(topic.name.as_str())).map(|topic| topic.name.clone()).collect();
+    let mut loads = Loads::of(image, terms);
+    let mut results = Vec::with_capacity(topics.len());
+    for (place, topic) in topics.into_iter().enumerate() {
+        results.push(if twice.contains(&topic.name) && !auto {
+            Err(Error::new(Code::InvalidRequest, format!("Duplicate topic name '{}'.", topic.name)))
+        } else if auto && place >= limits::AUTO_CREATED_PER_ENTRY_MAX {
+            let message = format!("more than {} topics in one request", limits::AUTO_CREATED_PER_ENTRY_MAX);
+            Err(Error::new(Code::PolicyViolation, message))
+        } else {
+            create_topic(image, topic, &mut loads)
+        });
     }
+    results
+}
 
-    /// The replication factor in `key`, without the cap.
-    pub(super) fn replication_wanted(&self, key: &str) -> usize {
-        self.broker_value(key, None).parse().unwrap_or(limits::DEFAULT_REPLICATION)
+fn create_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
+    // A retry after a lost reply carries the same id, and gets the first result.
+    let made = image.made(new.id).filter(|made| made.name == new.name && !planted::is(Bug::CreationForgotten));
+    if let Some(made) = made {
+        return Ok(made);
     }
+    check_new_topic(image, &new)?;
+    add_topic(image, new, loads)
+}
 
-    pub(super) fn delete_topics(&mut self, delete: DeleteTopics) -> Vec<Result<DeletedTopic, Error>> {
-        delete.topics.iter().map(|topic| self.delete_topic(topic)).collect()
+/// Places and adds a topic whose name, id and configs are known to be good.
+pub(super) fn add_topic(image: &mut Image, new: NewTopic, loads: &mut Loads) -> Result<CreatedTopic, Error> {
+    let placed = match new.assignments.is_empty() {
+        true => place_topic(image, &new, loads)?,
+        false => check_assignments(&new, loads)?,
+    };
+    let replication = placed.first().map_or(0, Vec::len) as i16;
+    let partitions = assign_groups(image, placed, 0)?;
+    if !new.assignments.is_empty() {
+        partitions.iter().for_each(|partition| loads.add(&partition.nodes()));
     }
+    let count = partitions.len() as i32;
+    let created = CreatedTopic { name: new.name.clone(), id: new.id, partitions: count, replication };
+    image.put_topic(Topic { id: new.id, name: new.name, configs: new.configs, partitions });
+    Ok(created)
+}
 
-    fn delete_topic(&mut self, named: &TopicRef) -> Result<DeletedTopic, Error> {
-        if self.broker_value("delete.topic.enable", None) == "false" {
-            return Err(Error::new(Code::TopicDeletionDisabled, "Topic deletion is disabled."));
+fn check_new_topic(image: &Image, new: &NewTopic) -> Result<(), Error> {
+    check_topic_name(&new.name)?;
+    if image.topic(&new.name).is_some() {
+        return Err(Error::new(Code::TopicAlreadyExists, format!("Topic '{}' already exists.", new.name)));
+    }
+    if let Some(other) = image.indexes.colliding(&new.name) {
+        let message = format!("Topic '{}' collides with existing topic: {}", new.name, other.name);
+        return Err(Error::new(Code::InvalidTopic, message));
+    }
+    if new.id.is_zero() || image.topic_by_id(new.id).is_some() {
+        return Err(Error::new(Code::InvalidRequest, format!("topic id {} is in use", new.id)));
+    }
+    if image.topics.len() >= limits::TOPICS_MAX {
+        return Err(Error::new(
+            Code::PolicyViolation,
+            format!("the cluster has reached its limit of {} topics", limits::TOPICS_MAX),
+        ));
+    }
+    rules::check_configs(image, &ConfigResource::Topic(new.name.clone()), &Configs::new(), &new.configs)
+}
+
+fn place_topic(image: &Image, new: &NewTopic, loads: &mut Loads) -> Result<Vec<Vec<NodeId>>, Error> {
+    let partitions = match new.partitions {
+        -1 => internal::default_partitions_of(image, &new.name),
+        1.. => new.partitions,
+        _ => {
+            let message = "Number of partitions was set to an invalid non-positive value.";
+            return Err(Error::new(Code::InvalidPartitions, message));
         }
-        let found = match named {
-            TopicRef::Name(name) => self.topic(name).ok_or_else(|| unknown_topic(name)),
-            TopicRef::Id(id) => self
-                .topic_by_id(*id)
-                .filter(|topic| !topic.is_hidden())
-                .ok_or_else(|| Error::new(Code::UnknownTopicId, format!("This server does not host topic id {id}."))),
-        };
-        let topic = found?.clone();
-        refuse_change(&topic)?;
-        self.remove_topic(&topic);
-        check!(self.topic_by_id(topic.id).is_none(), TopicIndexesAgree, "{} is still there", topic.name);
-        Ok(DeletedTopic { name: topic.name.clone(), id: topic.id })
+    };
+    check_partition_count(partitions)?;
+    let replication = match new.replication {
+        -1 => internal::default_replication_of(image, &new.name),
+        1.. => new.replication as usize,
+        _ => {
+            let message = "Replication factor must be larger than 0, or -1 to use the default value.";
+            return Err(Error::new(Code::InvalidReplicationFactor, message));
+        }
+    };
+    let mut draft = loads.clone();
+    let placed = draft.place(partitions as usize, replication)?;
+    *loads = draft;
+    Ok(placed)
+}
+
+/// Gives each placed partition its Raft group.
+pub(super) fn assign_groups(
+    image: &mut Image,
+    placed: Vec<Vec<NodeId>>,
+    known: usize,
+) -> Result<Vec<Partition>, Error> {
+    let exhausted = || Error::new(Code::PolicyViolation, "the cluster has used up its Raft group ids");
+    let first = image.take_groups(placed.len()).ok_or_else(exhausted)?;
+    let numbered: Vec<Partition> = placed
+        .into_iter()
+        .enumerate()
+        .map(|(place, replicas)| Partition::new(GroupId(first.0 + place as u32), &replicas))
+        .collect();
+    let given = numbered.last().map_or(first.0, |last| last.group.0 + 1);
+    check!(given == image.next_group.0, GroupNeverReused, "after {known}: {given} and {}", image.next_group);
+    Ok(numbered)
+}
+
+/// The replication factor in `key`, capped as in [`Self::default_replication`].
+pub(super) fn replication_by(image: &Image, key: &str) -> usize {
+    let nodes = image.nodes.len().max(image.founders as usize);
+    replication_wanted(image, key).min(nodes).max(1)
+}
+
+/// The replication factor in `key`, without the cap.
+pub(super) fn replication_wanted(image: &Image, key: &str) -> usize {
+    image.configs().broker_value(key, None).parse().unwrap_or(limits::DEFAULT_REPLICATION)
+}
+
+pub(super) fn delete_topics(image: &mut Image, delete: DeleteTopics) -> Vec<Result<DeletedTopic, Error>> {
+    delete.topics.iter().map(|topic| delete_topic(image, topic)).collect()
+}
+
+fn delete_topic(image: &mut Image, named: &TopicRef) -> Result<DeletedTopic, Error> {
+    if image.configs().broker_value("delete.topic.enable", None) == "false" {
+        return Err(Error::new(Code::TopicDeletionDisabled, "Topic deletion is disabled."));
     }
+    let found = match named {
+        TopicRef::Name(name) => image.topic(name).ok_or_else(|| unknown_topic(name)),
+        TopicRef::Id(id) => image
+            .topic_by_id(*id)
+            .filter(|topic| !topic.is_hidden())
+            .ok_or_else(|| Error::new(Code::UnknownTopicId, format!("This server does not host topic id {id}."))),
+    };
+    let topic = found?.clone();
+    refuse_change(&topic)?;
+    image.remove_topic(&topic);
+    check!(image.topic_by_id(topic.id).is_none(), TopicIndexesAgree, "{} is still there", topic.name);
+    Ok(DeletedTopic { name: topic.name.clone(), id: topic.id })
 }
 
 pub(super) fn unknown_topic(name: &str) -> Error {

@@ -20,16 +20,16 @@ mod name;
 mod operations;
 mod order;
 mod policies;
-mod queues;
+pub(crate) mod queues;
 mod retry;
 mod route;
 mod stream_arguments;
-mod streams;
-mod strings;
+pub(crate) mod streams;
+pub(crate) mod strings;
 mod subjects;
 #[cfg(test)]
 mod tests;
-mod vhosts;
+pub(crate) mod vhosts;
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ pub use retry::TypedRetry;
 pub use route::{NoExchange, Route};
 pub use stream_arguments::{RetentionArguments, age_ms};
 pub use streams::TOPIC_CONFIGS as STREAM_CONFIGS;
-pub use streams::{NewStream, Origin, StreamSwitch};
+pub use streams::{NewStream, Origin, StreamCatalog, StreamSwitch};
 pub use strings::PutStrings;
 pub use subjects::{PutStream, SUBJECTS_EXCHANGE, SubjectStream};
 pub use vhosts::VhostMetadata;
@@ -368,86 +368,94 @@ impl Image {
         self.require(command.change.level()).map_err(|refusal| TopologyError::Limit(refusal.to_string()))?;
 
         let mut draft = self.clone();
-        let (changed, outcome) = draft.change_topology(command, terms);
+        let (changed, outcome) = change_topology(&mut draft, command, terms);
         if let Outcome::Topology(Err(error)) = outcome {
             return Err(error);
         }
         *self = draft;
         Ok(changed)
     }
+}
 
-    /// Applies a change; tells whether there was anything to change.
-    pub(super) fn change_topology(&mut self, command: TopologyCommand, terms: &Terms) -> (bool, Outcome) {
-        let TopologyCommand { vhost, change } = command;
-        let result = match change {
-            TopologyChange::DeclareQueue(new) => self.declare_queue(&vhost, new, terms),
-            TopologyChange::DeleteQueue { name, topic } => self.delete_queue(&vhost, &name, topic),
-            TopologyChange::DeclareExchange { name, spec } => self.declare_exchange(&vhost, &name, spec),
-            TopologyChange::DeleteExchange { name, if_unused } => self.delete_exchange(&vhost, &name, if_unused),
-            TopologyChange::Bind(binding) => self.bind(&vhost, &binding),
-            TopologyChange::Unbind(binding) => self.unbind(&vhost, &binding),
-            TopologyChange::DropOwned { node, but } => self.drop_owned(&vhost, node, but),
-            TopologyChange::AddVhost => self.add_vhost(&vhost),
-            TopologyChange::AddVhostAs(metadata) => self.add_vhost_as(&vhost, metadata),
-            TopologyChange::DropVhost => self.drop_vhost(&vhost),
-            TopologyChange::SetPolicy { name, policy } => self.set_policy(&vhost, &name, policy, LEVEL5_POLICIES_MAX),
-            TopologyChange::DropPolicy { name } => self.drop_policy(&vhost, &name),
-            TopologyChange::DeclareQueueApart(new, _) if self.would_take_topic(&vhost, &new.name) => {
-                Err(TopologyError::AccessRefused(format!("topic '{}' exists already", new.name)))
-            }
-            TopologyChange::DeclareQueueAs(mut new, declared)
-            | TopologyChange::DeclareQueueApart(mut new, declared) => {
-                new.spec.declared = Some(declared);
-                self.declare_queue(&vhost, new, terms)
-            }
-            TopologyChange::DeclareStream(new) => self.declare_stream(&vhost, new, terms),
-            TopologyChange::PutStream(Named(put)) => self.put_stream(&vhost, put, terms),
-            TopologyChange::PutStrings(Named(put)) => self.put_strings(put, terms),
-            TopologyChange::AddSubjectsExchange => {
-                Arc::make_mut(&mut self.topology).vhost_mut(&vhost).map(Vhost::add_subjects_exchange)
-            }
-            TopologyChange::DeclareExchangeAs(name, spec, declared) => {
-                self.declare_exchange(&vhost, &name, ExchangeSpec { declared: Some(declared), ..spec })
-            }
-            TopologyChange::SetPolicyAs(name, policy, declared) => {
-                self.set_policy(&vhost, &name, Policy { declared: Some(declared), ..policy }, LEVEL5_POLICIES_MAX)
-            }
-            TopologyChange::PutPolicy(name, policy, declared) => {
-                let policy = Policy { declared: Some(declared), ..policy };
-                if policy.definition.delivery_limit.is_some() {
-                    self.set_policy_sparing_classic(&vhost, &name, policy, POLICIES_MAX)
-                } else {
-                    self.set_policy(&vhost, &name, policy, POLICIES_MAX)
-                }
-            }
-            TopologyChange::SetPolicySparingClassic(name, policy, declared) => self.set_policy_sparing_classic(
-                &vhost,
-                &name,
-                Policy { declared: Some(declared), ..policy },
-                LEVEL5_POLICIES_MAX,
-            ),
-        };
-        self.check_topology(&vhost);
-        (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))
-    }
-
-    /// Asserts in debug builds that every binding has its destination and every queue its topic.
-    pub(super) fn check_topology(&self, vhost: &str) {
-        let Some(vhost) = self.topology.vhost(vhost) else { return };
-        if !is_checked_in_full(vhost.queues.len().max(vhost.exchanges.len()).max(vhost.bindings.len())) {
-            return;
+/// Applies a change; tells whether there was anything to change.
+pub(super) fn change_topology(image: &mut Image, command: TopologyCommand, terms: &Terms) -> (bool, Outcome) {
+    let TopologyCommand { vhost, change } = command;
+    let result = match change {
+        TopologyChange::DeclareQueue(new) => queues::declare_queue(image, &vhost, new, terms),
+        TopologyChange::DeleteQueue { name, topic } => queues::delete_queue(image, &vhost, &name, topic),
+        TopologyChange::DeclareExchange { name, spec } => exchanges::declare_exchange(image, &vhost, &name, spec),
+        TopologyChange::DeleteExchange { name, if_unused } => {
+            exchanges::delete_exchange(image, &vhost, &name, if_unused)
         }
-        let counted: usize = vhost.exchanges.values().map(|exchange| exchange.bindings.len()).sum();
-        let mut ends = vhost.exchanges.values().flat_map(|exchange| exchange.bindings.iter());
-        let whole = ends.all(|(_, destination, _)| vhost.has(destination))
-            && vhost.queues.values().all(|queue| {
-                let topic = self.topic_by_id(queue.topic).and_then(|topic| topic.partitions.first());
-                topic.is_some_and(|partition| partition.group == queue.partition_group)
-                    && self.topology.queue_of_topic(queue.topic) == Some(queue)
-            });
-        let indexed = vhost.bindings.len();
-        check!(whole && counted == indexed, TopologyWhole, "{counted} bindings of {indexed}");
+        TopologyChange::Bind(binding) => exchanges::bind(image, &vhost, &binding),
+        TopologyChange::Unbind(binding) => exchanges::unbind(image, &vhost, &binding),
+        TopologyChange::DropOwned { node, but } => queues::drop_owned(image, &vhost, node, but),
+        TopologyChange::AddVhost => vhosts::add_vhost(image, &vhost),
+        TopologyChange::AddVhostAs(metadata) => vhosts::add_vhost_as(image, &vhost, metadata),
+        TopologyChange::DropVhost => vhosts::drop_vhost(image, &vhost),
+        TopologyChange::SetPolicy { name, policy } => {
+            policies::set_policy(image, &vhost, &name, policy, LEVEL5_POLICIES_MAX)
+        }
+        TopologyChange::DropPolicy { name } => policies::drop_policy(image, &vhost, &name),
+        TopologyChange::DeclareQueueApart(new, _) if image.would_take_topic(&vhost, &new.name) => {
+            Err(TopologyError::AccessRefused(format!("topic '{}' exists already", new.name)))
+        }
+        TopologyChange::DeclareQueueAs(mut new, declared) | TopologyChange::DeclareQueueApart(mut new, declared) => {
+            new.spec.declared = Some(declared);
+            queues::declare_queue(image, &vhost, new, terms)
+        }
+        TopologyChange::DeclareStream(new) => streams::declare_stream(image, &vhost, new, terms),
+        TopologyChange::PutStream(Named(put)) => subjects::put_stream(image, &vhost, put, terms),
+        TopologyChange::PutStrings(Named(put)) => strings::put_strings(image, put, terms),
+        TopologyChange::AddSubjectsExchange => {
+            Arc::make_mut(&mut image.topology).vhost_mut(&vhost).map(Vhost::add_subjects_exchange)
+        }
+        TopologyChange::DeclareExchangeAs(name, spec, declared) => {
+            exchanges::declare_exchange(image, &vhost, &name, ExchangeSpec { declared: Some(declared), ..spec })
+        }
+        TopologyChange::SetPolicyAs(name, policy, declared) => policies::set_policy(
+            image,
+            &vhost,
+            &name,
+            Policy { declared: Some(declared), ..policy },
+            LEVEL5_POLICIES_MAX,
+        ),
+        TopologyChange::PutPolicy(name, policy, declared) => {
+            let policy = Policy { declared: Some(declared), ..policy };
+            if policy.definition.delivery_limit.is_some() {
+                policies::set_policy_sparing_classic(image, &vhost, &name, policy, POLICIES_MAX)
+            } else {
+                policies::set_policy(image, &vhost, &name, policy, POLICIES_MAX)
+            }
+        }
+        TopologyChange::SetPolicySparingClassic(name, policy, declared) => policies::set_policy_sparing_classic(
+            image,
+            &vhost,
+            &name,
+            Policy { declared: Some(declared), ..policy },
+            LEVEL5_POLICIES_MAX,
+        ),
+    };
+    check_topology(image, &vhost);
+    (matches!(result, Ok(true)), Outcome::Topology(result.map(drop)))
+}
+
+/// Asserts in debug builds that every binding has its destination and every queue its topic.
+pub(super) fn check_topology(image: &Image, vhost: &str) {
+    let Some(vhost) = image.topology.vhost(vhost) else { return };
+    if !is_checked_in_full(vhost.queues.len().max(vhost.exchanges.len()).max(vhost.bindings.len())) {
+        return;
     }
+    let counted: usize = vhost.exchanges.values().map(|exchange| exchange.bindings.len()).sum();
+    let mut ends = vhost.exchanges.values().flat_map(|exchange| exchange.bindings.iter());
+    let whole = ends.all(|(_, destination, _)| vhost.has(destination))
+        && vhost.queues.values().all(|queue| {
+            let topic = image.topic_by_id(queue.topic).and_then(|topic| topic.partitions.first());
+            topic.is_some_and(|partition| partition.group == queue.partition_group)
+                && image.topology.queue_of_topic(queue.topic) == Some(queue)
+        });
+    let indexed = vhost.bindings.len();
+    check!(whole && counted == indexed, TopologyWhole, "{counted} bindings of {indexed}");
 }
 
 /// The approximate size in bytes.

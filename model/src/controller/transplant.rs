@@ -52,7 +52,7 @@ impl Snapshot {
     pub fn keep_expired(&mut self) {
         let image = Image::restore(self.clone());
         for topic in &mut self.topics {
-            if !topic.is_internal() && image.cleans_up_by("delete", topic, None) {
+            if !topic.is_internal() && image.configs().cleans_up_by("delete", topic, None) {
                 topic.configs.insert("retention.ms".to_owned(), "-1".to_owned());
             }
         }
@@ -95,6 +95,7 @@ impl Snapshot {
 mod tests {
     use super::*;
     use crate::controller::Topic;
+    use crate::controller::sections;
     use crate::ids::TopicId;
 
     #[test]
@@ -116,7 +117,7 @@ mod tests {
     fn a_restored_cluster_goes_on_archiving() {
         let settings = crate::controller::ArchiveSettings { is_on: true, every_ms: 60_000, keep_ms: 1 << 30 };
         let mut image = Image::default();
-        assert!(image.set_archive(settings) && !image.set_archive(settings));
+        assert!(sections::set_archive(&mut image, settings) && !sections::set_archive(&mut image, settings));
 
         let stores = [(NodeId(1), StoreId(1))].into();
         let new = image.snapshot().transplant("new".to_owned(), &stores, &BTreeSet::new()).unwrap();

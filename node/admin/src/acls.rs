@@ -106,7 +106,7 @@ pub async fn add(
         if acl.kind == Kind::Vhost { SecurityChange::AddStreamsAcl(acl) } else { SecurityChange::AddAcl(acl) }
     };
     let changes = acls.into_iter().map(Acl::from).map(adding).collect();
-    Ok(Json(Changed { lagging: rooms.cluster.secure_all(&caller, changes).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().secure_all(&caller, changes).await? }))
 }
 
 /// Removes ACLs; connected clients lose the access that only these ACLs allowed
@@ -120,7 +120,7 @@ pub async fn remove(
     InBody(acls): InBody<Vec<AclEntry>>,
 ) -> Result<Json<Changed>, Problem> {
     let changes = acls.into_iter().map(|acl| SecurityChange::RemoveAcl(acl.into())).collect();
-    Ok(Json(Changed { lagging: rooms.cluster.secure_all(&caller, changes).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().secure_all(&caller, changes).await? }))
 }
 
 /// Sets the authorization mode
@@ -133,7 +133,7 @@ pub async fn set_mode(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Mode>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.set_authorization(&caller, wanted.mode, wanted.force).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().set_authorization(&caller, wanted.mode, wanted.force).await? }))
 }
 
 /// Lists the permissions that clients have needed and do not have, with the commands that add them
@@ -145,7 +145,7 @@ pub async fn set_mode(
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn missing(State(rooms): State<Rooms>) -> GatheredJson<MissingRight> {
-    GatheredJson(rooms.cluster.missing_rights().await)
+    GatheredJson(rooms.cluster.security().missing_rights().await)
 }
 
 /// Checks whether a user may perform an operation when authorization is enabled, and explains the decision
@@ -160,7 +160,7 @@ pub async fn check(State(rooms): State<Rooms>, InQuery(asked): InQuery<Question>
         asked.vhost.as_deref().unwrap_or(DEFAULT_VHOST),
         asked.key.as_deref(),
     );
-    Json(rooms.cluster.decide(Asker { user: &asked.user, address: asked.host }, asked.operation, resource))
+    Json(rooms.cluster.security().decide(Asker { user: &asked.user, address: asked.host }, asked.operation, resource))
 }
 
 impl From<AclEntry> for Acl {

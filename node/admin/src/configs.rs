@@ -11,7 +11,7 @@ use super::problem::{InBody, Problem};
 /// Lists the cluster settings
 #[utoipa::path(get, path = "/v1/configs", tag = "cluster", responses((status = 200, description = "The settings, sorted by key", body = Vec<Setting>)))]
 pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<Setting>> {
-    Json(rooms.cluster.settings())
+    Json(rooms.cluster.settings().list())
 }
 
 /// Changes settings of the cluster, or of one node
@@ -24,19 +24,19 @@ pub async fn change(
     Extension(caller): Extension<Caller>,
     InBody(change): InBody<SettingsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
-    Ok(Json(rooms.cluster.change_settings(&caller, change).await?))
+    Ok(Json(rooms.cluster.settings().change(&caller, change).await?))
 }
 
 /// Lists recent changes to settings, including topic configs
 #[utoipa::path(get, path = "/v1/configs/changes", tag = "cluster", responses((status = 200, description = "The changes, newest first", body = Vec<SettingChanged>)))]
 pub async fn changes(State(rooms): State<Rooms>) -> Json<Vec<SettingChanged>> {
-    Json(rooms.cluster.settings_changes())
+    Json(rooms.cluster.settings().changes())
 }
 
 /// Lists the cluster's features and their levels
 #[utoipa::path(get, path = "/v1/features", tag = "cluster", responses((status = 200, description = "The features, sorted by name", body = Vec<FeatureReport>)))]
 pub async fn features(State(rooms): State<Rooms>) -> Json<Vec<FeatureReport>> {
-    Json(rooms.cluster.features())
+    Json(rooms.cluster.metadata().features())
 }
 
 /// Raises or lowers feature levels
@@ -49,5 +49,5 @@ pub async fn change_features(
     Extension(caller): Extension<Caller>,
     InBody(change): InBody<FeatureChange>,
 ) -> Result<Json<Vec<FeatureReport>>, Problem> {
-    Ok(Json(rooms.cluster.change_features(&caller, change).await?))
+    Ok(Json(rooms.cluster.metadata().change_features(&caller, change).await?))
 }

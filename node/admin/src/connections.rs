@@ -31,7 +31,7 @@ pub async fn connections(
     InQuery(wanted): InQuery<Protocols>,
 ) -> GatheredJson<ClientReport> {
     let scope = if wanted.all == Some(true) { ClientScope::All } else { ClientScope::Amqp };
-    GatheredJson(rooms.cluster.gather_clients(scope).await)
+    GatheredJson(rooms.cluster.connections().gather_clients(scope).await)
 }
 
 /// Closes a client's connection, of any protocol and on any node

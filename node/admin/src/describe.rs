@@ -20,7 +20,7 @@ pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
     (status = "default", description = "The leader of the Redis strings log does not respond", body = Problem,
         content_type = "application/problem+json")))]
 pub async fn strings(State(rooms): State<Rooms>) -> Result<Json<views::Strings>, Problem> {
-    let state = rooms.queues.strings_state().await?.unwrap_or_default();
+    let state = rooms.queues.streams().strings_state().await?.unwrap_or_default();
     Ok(Json(views::Strings {
         keys: state.keys,
         bytes: state.bytes,
@@ -32,20 +32,20 @@ pub async fn strings(State(rooms): State<Rooms>) -> Result<Json<views::Strings>,
 /// Lists the nodes with their version, uptime, disk and memory
 #[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "The nodes, sorted by id", body = Vec<NodeReport>)))]
 pub async fn nodes(State(rooms): State<Rooms>) -> Json<Vec<NodeReport>> {
-    Json(rooms.cluster.nodes_with_state().await)
+    Json(rooms.cluster.nodes().list_with_state().await)
 }
 
 /// Lists the partition replicas on this node
 #[utoipa::path(get, path = "/v1/partitions", tag = "topics", responses((status = 200,
     description = "The replicas, with their disk usage and the reason for it", body = Vec<PartitionReport>)))]
 pub async fn partitions(State(rooms): State<Rooms>) -> Json<Vec<PartitionReport>> {
-    Json(rooms.cluster.partitions())
+    Json(rooms.cluster.replicas().partitions())
 }
 
 /// Lists the Raft groups of this node
 #[utoipa::path(get, path = "/v1/rafts", tag = "nodes", responses((status = 200, description = "The Raft groups, the controller's first", body = Vec<GroupReport>)))]
 pub async fn rafts(State(rooms): State<Rooms>) -> Json<Vec<GroupReport>> {
-    Json(rooms.cluster.groups())
+    Json(rooms.cluster.replicas().groups())
 }
 
 /// Lists the topics with the leader of each partition

@@ -83,7 +83,7 @@ pub async fn set(
         write: wanted.write.unwrap_or_else(|| before.write.clone()),
         read: wanted.read.unwrap_or_else(|| before.read.clone()),
     };
-    Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::PutGrant(grant)).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().secure_one(&caller, SecurityChange::PutGrant(grant)).await? }))
 }
 
 /// Removes an entire grant; connected clients lose the access that it allowed
@@ -97,5 +97,7 @@ pub async fn remove(
     Extension(caller): Extension<Caller>,
     InBody(grant): InBody<GrantEntry>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::RemoveGrant(grant.place())).await? }))
+    Ok(Json(Changed {
+        lagging: rooms.cluster.security().secure_one(&caller, SecurityChange::RemoveGrant(grant.place())).await?,
+    }))
 }

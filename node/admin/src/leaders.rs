@@ -69,6 +69,6 @@ fn led_by(moved: Result<NodeId, TransferError>) -> Result<Json<LedBy>, Problem> 
     responses((status = 200, description = "The members, voters first", body = Quorum),
         (status = "default", description = "The controller has no leader", body = Problem, content_type = "application/problem+json")))]
 pub async fn quorum(State(rooms): State<Rooms>) -> Result<Json<Quorum>, Problem> {
-    let quorum = rooms.cluster.quorum(GroupId::CONTROLLER).await;
+    let quorum = rooms.cluster.leaders().quorum(GroupId::CONTROLLER).await;
     quorum.map(Json).map_err(|error| Problem::unavailable(error.to_string()))
 }

@@ -15,14 +15,14 @@ use super::routes;
 
 /// The admin API of one node, without a listener.
 pub struct LocalApi {
-    router: Router,
+    routes: Router,
     caller: Caller,
 }
 
 impl LocalApi {
     /// `caller` gives the origin of the requests. The guard ignores its principal.
     pub fn new(rooms: Rooms, caller: Caller) -> Self {
-        Self { router: routes::all(rooms, Router::new()), caller }
+        Self { routes: routes::all(rooms, Router::new()), caller }
     }
 
     /// Returns the body of the response. It must run on the node's runtime.
@@ -37,7 +37,7 @@ impl LocalApi {
             .extension(ConnectInfo(Peer::local(self.caller.clone())))
             .body(Body::from(json))
             .map_err(|error| Problem::bad_request(error.to_string()))?;
-        let responding = self.router.clone().call(request);
+        let responding = self.routes.clone().call(request);
         let Ok(response) = responding.await;
 
         let status = response.status();

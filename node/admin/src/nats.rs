@@ -190,7 +190,7 @@ pub struct JszPlace {
 /// Returns this node's status for NATS monitoring tools
 #[utoipa::path(get, path = "/varz", tag = "health", responses((status = 200, description = "The node and its NATS clients", body = Varz)))]
 pub async fn varz(State(rooms): State<Rooms>) -> Json<Varz> {
-    let state = rooms.cluster.state_here();
+    let state = rooms.cluster.health().state_here();
     let subjects = &rooms.metrics().traffic.subjects;
     let connections = rooms.metrics().connections.get(&ListenerLabel { listener: "nats" }).map_or(0, |open| open.get());
     Json(Varz {

@@ -39,7 +39,7 @@ pub struct Taking {
         (status = "default", description = "The node does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
     let node = known(&rooms, node).await?;
-    let risks: Vec<RiskView> = rooms.cluster.stop_risks(node).await.into_iter().map(RiskView::from).collect();
+    let risks: Vec<RiskView> = rooms.cluster.planner().stop_risks(node).await.into_iter().map(RiskView::from).collect();
     Ok(Json(CanStop { safe: risks.is_empty(), risks }))
 }
 
@@ -57,7 +57,7 @@ pub async fn drain(
 ) -> Result<Json<Leaving>, Problem> {
     let node = known(&rooms, node).await?;
     let taken = match dry_run {
-        true => rooms.cluster.plan_drain(node, force).await?,
+        true => rooms.cluster.operations().plan_drain(node, force).await?,
         false => rooms.cluster.operated_by(&caller)?.drain(node, force).await?,
     };
     Ok(Json(taken.into()))
@@ -76,7 +76,7 @@ pub async fn decommission(
 ) -> Result<Json<Leaving>, Problem> {
     let node = known(&rooms, node).await?;
     let taken = match dry_run {
-        true => rooms.cluster.plan_leaving(node, force).await?,
+        true => rooms.cluster.operations().plan_decommission(node, force).await?,
         false => rooms.cluster.operated_by(&caller)?.decommission(node, force).await?,
     };
     Ok(Json(taken.into()))

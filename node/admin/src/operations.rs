@@ -102,7 +102,7 @@ async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> Operation
             false => image.move_state(one),
         };
         let percent = match state {
-            MoveState::Copying => rooms.cluster.copied_percent(image, one).await,
+            MoveState::Copying => rooms.cluster.operations().copied_percent(image, one).await,
             _ => None,
         };
         MoveView::new(one, state, percent)
@@ -120,10 +120,10 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<OperationView>> {
 #[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "The moves, sorted by topic and partition", body = Vec<MoveView>)))]
 pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
     let image = rooms.image();
-    let moves = rooms.cluster.reassignments().await;
-    let views = moves
-        .iter()
-        .map(async |one| MoveView::new(one, MoveState::Copying, rooms.cluster.copied_percent(&image, one).await));
+    let moves = rooms.cluster.planner().reassignments().await;
+    let views = moves.iter().map(async |one| {
+        MoveView::new(one, MoveState::Copying, rooms.cluster.operations().copied_percent(&image, one).await)
+    });
     Json(join_all(views).await)
 }
 
@@ -195,7 +195,7 @@ pub async fn steer(
         (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
 pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
     await_news(&rooms.cluster).await;
-    Ok(Json(PlanView::new(rooms.cluster.plan_rebalance(what.leaders_only).await)))
+    Ok(Json(PlanView::new(rooms.cluster.planner().plan_rebalance(what.leaders_only).await)))
 }
 
 /// Plans and starts a rebalance

@@ -110,8 +110,8 @@ pub async fn dead_letters(
     InQuery(place): InQuery<InVhost>,
 ) -> Result<Json<DeadLetterReport>, Problem> {
     let queue = find(&rooms, place.vhost.as_deref(), &queue)?;
-    let origins = rooms.queues.origins(&queue, PEEK_MAX).await?;
-    let targets = rooms.queues.dead_letter_targets(&queue).await;
+    let origins = rooms.queues.inspection().origins(&queue, PEEK_MAX).await?;
+    let targets = rooms.queues.inspection().dead_letter_targets(&queue).await;
     Ok(Json(DeadLetterReport {
         targets: targets.iter().map(|target| target.name.clone()).collect(),
         origins: origins.into_iter().map(|(queue, messages)| Origin { queue, messages }).collect(),

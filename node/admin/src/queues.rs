@@ -104,12 +104,16 @@ fn find_for<A: Action>(
     vhost: Option<&str>,
     name: &str,
 ) -> Result<Permit<A, Arc<Queue>>, Problem> {
-    rooms.queues.queue_for(caller, action, vhost.unwrap_or(DEFAULT_VHOST), name)?.ok_or_else(|| no_queue(name))
+    rooms
+        .queues
+        .topology()
+        .queue_for(caller, action, vhost.unwrap_or(DEFAULT_VHOST), name)?
+        .ok_or_else(|| no_queue(name))
 }
 
 /// For its name and its figures, which the role alone shows.
 pub fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
-    rooms.queues.queue(vhost.unwrap_or(DEFAULT_VHOST), name).ok_or_else(|| no_queue(name))
+    rooms.queues.topology().queue(vhost.unwrap_or(DEFAULT_VHOST), name).ok_or_else(|| no_queue(name))
 }
 
 fn no_queue(name: &str) -> Problem {
@@ -128,7 +132,7 @@ pub async fn peek(
     InQuery(which): InQuery<WhichMessages>,
 ) -> Result<Json<Vec<MessageReport>>, Problem> {
     let queue = find_for(&rooms, &caller, Read, which.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
+    Ok(Json(rooms.queues.inspection().peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
 }
 
 /// Lists the entries of a Redis stream, a JetStream stream or a bucket, as Redis or NATS clients see them
@@ -144,14 +148,14 @@ pub async fn entries(
     InQuery(which): InQuery<WhichEntries>,
 ) -> Result<Json<EntryPage>, Problem> {
     let queue = find(&rooms, which.vhost.as_deref(), &name)?;
-    let stream = rooms.queues.authorize_stream(&caller, &queue)?;
+    let stream = rooms.queues.inspection().authorize_stream(&caller, &queue)?;
     let query = EntryQuery {
         from: which.from,
         newest_first: which.newest_first,
         limit: which.limit.unwrap_or(PEEK_DEFAULT),
         filter: which.filter.as_deref(),
     };
-    Ok(Json(rooms.queues.entries(&stream, query).await?))
+    Ok(Json(rooms.queues.inspection().entries(&stream, query).await?))
 }
 
 /// Purges all messages from a queue, except those that are delivered and not yet acknowledged
@@ -184,7 +188,7 @@ pub async fn trim(
     InBody(trim): InBody<Trim>,
 ) -> Result<Json<Trimmed>, Problem> {
     let queue = find_for(&rooms, &caller, Read, trim.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.trim(&caller, &queue, trim.force).await?))
+    Ok(Json(rooms.queues.history().trim(&caller, &queue, trim.force).await?))
 }
 
 /// Moves the position of a queue; acknowledged messages after it are delivered again

@@ -98,7 +98,7 @@ pub async fn list(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<QuotaEntry>>, Problem> {
-    let quotas = rooms.cluster.quotas(&caller)?;
+    let quotas = rooms.cluster.settings().quotas(&caller)?;
     let entries = quotas.iter().map(|(entity, values)| QuotaEntry {
         disk_used_bytes: rooms.disk_quotas().used_bytes(entity),
         ..QuotaEntry::of(entity, values)
@@ -119,7 +119,7 @@ pub async fn set(
 ) -> Result<Json<QuotaEntry>, Problem> {
     let entity = wanted.entity.entity().map_err(Problem::unprocessable)?;
     let change = QuotaChange::new(entity, wanted.quotas.iter().map(|(key, value)| (key.as_str(), Some(*value))))?;
-    rooms.cluster.change_quota(&caller, change).await?;
+    rooms.cluster.settings().change_quota(&caller, change).await?;
     Ok(Json(QuotaEntry { disk_used_bytes: None, ..wanted }))
 }
 
@@ -145,6 +145,6 @@ pub async fn remove(
     let before = rooms.image().quotas().iter().find(|row| row.0 == change.entity()).map(|row| row.1.clone());
     let mut removed = QuotaEntry::of(change.entity(), &before.unwrap_or_default());
     removed.quotas.retain(|key, _| keys.is_empty() || keys.contains(key));
-    rooms.cluster.change_quota(&caller, change).await?;
+    rooms.cluster.settings().change_quota(&caller, change).await?;
     Ok(Json(removed))
 }

@@ -53,7 +53,7 @@ pub async fn begin(
     Extension(caller): Extension<Caller>,
     InBody(request): InBody<RestoreRequest>,
 ) -> Result<Json<Value>, Problem> {
-    let plan = rooms.queues.begin_restore(&caller, request).await?;
+    let plan = rooms.queues.restore().begin(&caller, request).await?;
     Ok(Json(json!(plan)))
 }
 
@@ -73,6 +73,6 @@ pub async fn step(
     let bytes = STANDARD
         .decode(body.step)
         .map_err(|error| Problem::bad_request(format!("'step' is not valid base64: {error}")))?;
-    rooms.queues.continue_restore(&caller, topic, bytes.into()).await?;
+    rooms.queues.restore().advance(&caller, topic, bytes.into()).await?;
     Ok(Json(json!({})))
 }

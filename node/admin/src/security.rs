@@ -94,7 +94,7 @@ pub async fn authority(State(rooms): State<Rooms>) -> Result<String, Problem> {
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn init(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.make_authority(&caller).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().make_authority(&caller).await? }))
 }
 
 /// Rotates the CA: the first request adds a new CA, and the second request switches to it
@@ -107,7 +107,7 @@ pub async fn rotate(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.rotate_authority(&caller).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().rotate_authority(&caller).await? }))
 }
 
 /// Sets whether clients must use TLS
@@ -120,7 +120,9 @@ pub async fn require_tls(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Requirement>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, SecuritySwitch::Tls, wanted.throw()).await? }))
+    Ok(Json(Changed {
+        lagging: rooms.cluster.security().set_switch(&caller, SecuritySwitch::Tls, wanted.throw()).await?,
+    }))
 }
 
 /// Sets whether clients must authenticate
@@ -133,7 +135,9 @@ pub async fn require_login(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Requirement>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.set_switch(&caller, SecuritySwitch::Login, wanted.throw()).await? }))
+    Ok(Json(Changed {
+        lagging: rooms.cluster.security().set_switch(&caller, SecuritySwitch::Login, wanted.throw()).await?,
+    }))
 }
 
 impl Requirement {

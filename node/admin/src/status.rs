@@ -34,7 +34,7 @@ pub async fn live() -> &'static str {
     (status = 200, description = "The node is ready", body = String, content_type = "text/plain"),
     (status = 503, description = "Why the node is not ready", body = String, content_type = "text/plain")))]
 pub async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
-    let readiness = rooms.cluster.readiness();
+    let readiness = rooms.cluster.health().readiness();
     match readiness.ready {
         true => (StatusCode::OK, "ready\n".to_owned()),
         false => (StatusCode::SERVICE_UNAVAILABLE, readiness.reason + "\n"),
@@ -125,7 +125,7 @@ fn refresh_rafts(rooms: &Rooms) {
     term.clear();
     leader.clear();
     is_leader.clear();
-    for report in rooms.cluster.groups() {
+    for report in rooms.cluster.replicas().groups() {
         let label = GroupLabel { group: report.group.0 };
         let led_by = rooms.leader(report.group).node;
         let leads = led_by == Some(rooms.node_id());

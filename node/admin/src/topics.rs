@@ -76,7 +76,7 @@ impl TopicConfigsChange {
         resource: ConfigResource,
     ) -> Result<Json<Vec<SettingChanged>>, Problem> {
         let set = without_units(self.set)?;
-        Ok(Json(rooms.cluster.change_configs(caller, resource, set, self.unset, self.dry_run).await?))
+        Ok(Json(rooms.cluster.settings().change_configs(caller, resource, set, self.unset, self.dry_run).await?))
     }
 }
 
@@ -106,7 +106,7 @@ pub async fn create_topic(
     topic.replication = wanted.replicas.unwrap_or(topic.replication);
     topic.configs.extend(without_units(wanted.configs)?);
 
-    let created = rooms.cluster.create_topic(&caller, topic, wanted.dry_run).await?;
+    let created = rooms.cluster.topics().create(&caller, topic, wanted.dry_run).await?;
     Ok(Json(TopicCreated { name: created.name, partitions: created.partitions, replicas: created.replication }))
 }
 
@@ -121,7 +121,7 @@ pub async fn delete_topic(
     InPath(topic): InPath<String>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.delete_topic(&caller, find(&rooms, &topic)?.id).await?;
+    rooms.cluster.topics().delete(&caller, find(&rooms, &topic)?.id).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -136,7 +136,7 @@ pub async fn topic_configs(
 ) -> Result<Json<Vec<TopicConfig>>, Problem> {
     let topic = find(&rooms, &topic)?;
     let mut configs = Vec::new();
-    for config in rooms.image().describe_topic(&topic, Some(rooms.node_id()), &Default::default()) {
+    for config in rooms.image().configs().describe_topic(&topic, Some(rooms.node_id()), &Default::default()) {
         configs.push(TopicConfig { key: config.name, value: config.value, set: config.source == Source::Topic });
     }
     Ok(Json(configs))

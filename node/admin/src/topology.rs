@@ -52,9 +52,9 @@ impl Deletion {
 /// Lists the queues
 #[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "The queues, sorted by name", body = Vec<QueueReport>)))]
 pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
-    let Some(name) = only.queue else { return Json(rooms.queues.queue_reports().await) };
-    match rooms.queues.queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
-        Some(queue) => Json(vec![rooms.queues.queue_report(&queue).await]),
+    let Some(name) = only.queue else { return Json(rooms.queues.reports().queues().await) };
+    match rooms.queues.topology().queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
+        Some(queue) => Json(vec![rooms.queues.reports().queue(&queue).await]),
         None => Json(Vec::new()),
     }
 }
@@ -69,7 +69,7 @@ pub async fn declare_queue(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<QueueDeclaration>,
 ) -> Result<Json<QueueReport>, Problem> {
-    Ok(Json(rooms.queues.declare_wanted_queue(&caller, wanted).await?))
+    Ok(Json(rooms.queues.reports().declare_wanted_queue(&caller, wanted).await?))
 }
 
 /// Deletes a queue with its messages and bindings
@@ -83,7 +83,7 @@ pub async fn delete_queue(
     InPath(queue): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.delete_queue(&caller, deletion.vhost(), &queue).await?;
+    rooms.queues.topology().delete_queue(&caller, deletion.vhost(), &queue).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -91,7 +91,7 @@ pub async fn delete_queue(
 #[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200,
     description = "The current setting", body = Streams)))]
 pub async fn streams(State(rooms): State<Rooms>) -> Json<Streams> {
-    Json(Streams { enabled: rooms.image().streams_enabled() })
+    Json(Streams { enabled: rooms.image().streams().streams_enabled() })
 }
 
 /// Sets whether declaring a queue of the type `stream` creates a RabbitMQ stream
@@ -104,14 +104,14 @@ pub async fn switch_streams(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Streams>,
 ) -> Result<Json<Streams>, Problem> {
-    rooms.queues.switch_streams(&caller, wanted).await?;
+    rooms.queues.topology().switch_streams(&caller, wanted).await?;
     Ok(Json(wanted))
 }
 
 /// Lists the virtual hosts
 #[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "The virtual hosts, sorted by name", body = Vec<VhostReport>)))]
 pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
-    Json(rooms.queues.vhost_reports())
+    Json(rooms.queues.reports().vhosts())
 }
 
 /// Creates a virtual host; succeeds if it exists
@@ -124,7 +124,7 @@ pub async fn add_vhost(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<NewVhost>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.add_vhost(&caller, &wanted.name).await?;
+    rooms.queues.topology().add_vhost(&caller, &wanted.name).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -137,14 +137,14 @@ pub async fn delete_vhost(
     Extension(caller): Extension<Caller>,
     InPath(vhost): InPath<String>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.drop_vhost(&caller, &vhost).await?;
+    rooms.queues.topology().drop_vhost(&caller, &vhost).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Lists the policies
 #[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "The policies, sorted by virtual host and name", body = Vec<PolicyReport>)))]
 pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
-    Json(rooms.queues.policy_reports())
+    Json(rooms.queues.topology().policy_reports())
 }
 
 /// Creates or replaces a policy
@@ -157,7 +157,7 @@ pub async fn set_policy(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<PolicyDeclaration>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.set_policy(&caller, wanted).await?;
+    rooms.queues.topology().set_policy(&caller, wanted).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -172,14 +172,14 @@ pub async fn delete_policy(
     InPath(policy): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.drop_policy(&caller, deletion.vhost(), &policy).await?;
+    rooms.queues.topology().drop_policy(&caller, deletion.vhost(), &policy).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Lists the exchanges
 #[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "The exchanges, sorted by name", body = Vec<ExchangeReport>)))]
 pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> {
-    Json(rooms.queues.exchange_reports())
+    Json(rooms.queues.reports().exchanges())
 }
 
 /// Declares an exchange; succeeds if an equivalent one exists
@@ -192,7 +192,7 @@ pub async fn declare_exchange(
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<ExchangeDeclaration>,
 ) -> Result<Json<ExchangeReport>, Problem> {
-    Ok(Json(rooms.queues.declare_wanted_exchange(&caller, wanted).await?))
+    Ok(Json(rooms.queues.reports().declare_wanted_exchange(&caller, wanted).await?))
 }
 
 /// Deletes an exchange with its bindings
@@ -206,7 +206,7 @@ pub async fn delete_exchange(
     InPath(exchange): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.delete_exchange(&caller, deletion.vhost(), &exchange, deletion.if_unused).await?;
+    rooms.queues.topology().delete_exchange(&caller, deletion.vhost(), &exchange, deletion.if_unused).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -214,8 +214,8 @@ pub async fn delete_exchange(
 #[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "The bindings, sorted by exchange and key", body = Vec<BindingReport>)))]
 pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<BindingReport>> {
     Json(match only.queue {
-        Some(name) => rooms.queues.binding_reports_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
-        None => rooms.queues.binding_reports(),
+        Some(name) => rooms.queues.reports().bindings_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
+        None => rooms.queues.reports().bindings(),
     })
 }
 
@@ -229,7 +229,7 @@ pub async fn bind(
     InBody(wanted): InBody<BindingReport>,
 ) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    rooms.queues.bind(&caller, &vhost, wanted.into()).await?;
+    rooms.queues.topology().bind(&caller, &vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -244,6 +244,6 @@ pub async fn unbind(
     InBody(wanted): InBody<BindingReport>,
 ) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    rooms.queues.unbind(&caller, &vhost, wanted.into()).await?;
+    rooms.queues.topology().unbind(&caller, &vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }

@@ -103,7 +103,7 @@ pub async fn add(
     let change = fields.change(&rooms, &name, Presence::Absent).await?;
     let added = make(&rooms, &caller, &name, change).await?;
     if is_admin {
-        rooms.cluster.grant_everything(&caller, &name, DEFAULT_VHOST).await;
+        rooms.cluster.security().grant_everything(&caller, &name, DEFAULT_VHOST).await;
     }
     Ok(added)
 }
@@ -155,7 +155,7 @@ pub async fn disconnect(
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.secure_one(&caller, SecurityChange::Disconnect(name)).await? }))
+    Ok(Json(Changed { lagging: rooms.cluster.security().secure_one(&caller, SecurityChange::Disconnect(name)).await? }))
 }
 
 /// Imports the users in this node's amqp.users setting, with the operator role and all virtual host permissions
@@ -168,7 +168,7 @@ pub async fn adopt(
     State(rooms): State<Rooms>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<String>>, Problem> {
-    Ok(Json(rooms.cluster.adopt_users(&caller).await?))
+    Ok(Json(rooms.cluster.security().adopt_users(&caller).await?))
 }
 
 async fn make(
@@ -177,7 +177,7 @@ async fn make(
     name: &str,
     change: SecurityChange,
 ) -> Result<Json<UserChanged>, Problem> {
-    let changed = Changed { lagging: rooms.cluster.secure_one(caller, change).await? };
+    let changed = Changed { lagging: rooms.cluster.security().secure_one(caller, change).await? };
     let is_also_configured = rooms.config().listeners.amqp.users.named().any(|(configured, _)| configured == name);
     Ok(Json(UserChanged { changed, is_also_configured }))
 }

@@ -127,9 +127,9 @@ pub fn cluster(rooms: &Rooms) -> Cluster {
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
         founders_missing: rooms.monitor.founders_missing(),
         highest_node_id: used_ids.max().map_or(0, |node| node.0),
-        differences: rooms.cluster.differences(),
-        forks: rooms.cluster.forks(),
-        nodes: rooms.cluster.nodes(),
+        differences: rooms.cluster.digests().differences(),
+        forks: rooms.cluster.health().forks(),
+        nodes: rooms.cluster.nodes().list(),
     }
 }
 

@@ -98,7 +98,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let vhost = open.virtual_host.to_str().unwrap_or_default().to_owned();
         let allowed = self.shared.rooms.access.authorize(&caller, Read, Resource::vhost(&vhost));
         allowed.map_err(|forbidden| failure!(NotAllowed, "{forbidden}").of(OPEN))?;
-        if !self.shared.rooms.queues.has_vhost(&vhost) {
+        if !self.shared.rooms.queues.topology().has_vhost(&vhost) {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
         self.registered.set_properties(self_description(&start_ok.client_properties));

@@ -87,7 +87,7 @@ pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, st
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
         () = watch_disks(&shared.rooms, low) => {}
         () = clean_up(&shared.rooms, queues) => {}
-        () = shared.rooms.cluster.end_lost_connections() => {}
+        () = shared.rooms.cluster.connections().close_for_deleted_vhosts() => {}
     }
 }
 
@@ -123,7 +123,7 @@ async fn delete_orphan(rooms: &Rooms, queue: &Arc<Queue>) -> bool {
         }
     }
 
-    let deleted = rooms.queues.delete_owned(queue).await;
+    let deleted = rooms.queues.deletion().delete_owned(queue).await;
     if let Err(error) = &deleted {
         tracing::debug!(queue = queue.name, %error, "cannot delete an orphaned exclusive queue; retrying");
     }

@@ -51,7 +51,7 @@ impl Session {
         is_library: bool,
         enforces_frame_max: bool,
     ) -> Self {
-        let owner = shared.rooms.queues.owner(shared.next_connection());
+        let owner = shared.rooms.queues.topology().owner(shared.next_connection());
         let throttle = shared.rooms.access.throttle_of(&caller);
         Self {
             shared,
@@ -120,7 +120,7 @@ impl Session {
     pub async fn end(&self) {
         let queues: Vec<_> = self.exclusive.lock().values().cloned().collect();
         for queue in queues {
-            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.delete_owned(&queue)).await {
+            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.deletion().delete_owned(&queue)).await {
                 self.exclusive.lock().remove(&queue.topic);
             }
         }

@@ -73,7 +73,7 @@ pub struct Base {
     pub peers: Arc<Peers>,
     /// The log.
     #[doc(hidden)]
-    pub reader: storage::Reader,
+    pub log_reader: storage::Reader,
     /// Limits the bytes of appends in flight.
     pub budget: Arc<AppendBudget>,
     /// Says when connections with bulk give way.
@@ -255,13 +255,13 @@ impl Base {
 
     /// Updates the disk conditions from the free space, and logs when the disk becomes full or recovers.
     pub fn check_free_space(&self) {
-        let Ok(free) = self.reader.disk_free() else { return };
+        let Ok(free) = self.log_reader.disk_free() else { return };
         self.metrics.storage.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
         let least = self.config.storage.disk_free_bytes_min;
         let full = free < least;
         let low = free < alarm_bytes(least);
         let advice =
-            || self.disk_advice(self.node_id(), self.sizes_here(), self.reader.disk_usage().ok().map(Into::into));
+            || self.disk_advice(self.node_id(), self.sizes_here(), self.log_reader.disk_usage().ok().map(Into::into));
         if !self.conditions.disk_low.swap(low, Ordering::Relaxed) && low && !full {
             tracing::warn!(free_bytes = free, least, advice = advice(), "the disk is nearly full");
         }
@@ -289,13 +289,13 @@ impl Base {
     /// The bytes of the log of each partition on this node.
     #[doc(hidden)]
     pub fn sizes_here(&self) -> Vec<(GroupId, u64)> {
-        self.router.locals().iter().map(|local| (local.group(), self.reader.group_bytes(local.group()))).collect()
+        self.router.locals().iter().map(|local| (local.group(), self.log_reader.group_bytes(local.group()))).collect()
     }
 
     /// Updates the metrics of used disk space, and the estimate of what compression saves.
     pub async fn measure_disk_use(&self) {
         let log_bytes: u64 = self.sizes_here().into_iter().map(|(_, bytes)| bytes).sum();
-        let Ok(usage) = self.reader.measure_disk_use().await else { return };
+        let Ok(usage) = self.log_reader.measure_disk_use().await else { return };
         let live_bytes = usage.used.saturating_sub(usage.reclaimable);
         let saved_percent = log_bytes.saturating_sub(live_bytes) * 100 / log_bytes.max(1);
         self.conditions.compression_saved_percent.store(saved_percent as u8, Ordering::Relaxed);

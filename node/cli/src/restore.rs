@@ -109,7 +109,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         let limits = "retention.ms of the topics, max_age of JetStream streams and offsets.retention.minutes";
         lines.push(("retention", format!("off: set {limits} again")));
         lines.push(("TTLs", "removed from Redis streams and JetStream messages".to_owned()));
-        if cluster.image.strings().is_some() {
+        if cluster.image.streams().strings().is_some() {
             warnings.push(STRINGS_WARNING.to_owned());
         }
     }
@@ -156,7 +156,8 @@ fn warnings(cluster: &NewCluster, expired: &[ExpiredRecords], soon_ms: i64) -> V
     }
 
     let taken_ms = cluster.manifest.time.parse().map_or(soon_ms, jiff::Timestamp::as_millisecond);
-    let minutes: i64 = cluster.image.broker_value("offsets.retention.minutes", None).parse().unwrap_or(i64::MAX);
+    let minutes: i64 =
+        cluster.image.configs().broker_value("offsets.retention.minutes", None).parse().unwrap_or(i64::MAX);
     if (soon_ms - taken_ms) / 60_000 >= minutes {
         warnings.push(format!("groups without members lose their offsets (offsets.retention.minutes={minutes})"));
     }

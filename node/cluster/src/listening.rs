@@ -26,7 +26,7 @@ use node_base::seams::{Listener, Stop, Stream};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, OutageWatch, RegisteredConnection};
+use crate::{Cluster, OutageWatch, RegisteredConnection};
 
 pub use budget::{Budget, ConnectionBudget, MemoryPermit, RequestPermit, UNIT_BYTES};
 use refusals::Refusals;
@@ -79,13 +79,13 @@ impl ClientListener {
                 accepted = self.listener.accept() => match accepted {
                     Ok(mut stream) => {
                         let Some(delay) = self.accept_delay(&mut stream, &refusals) else { continue };
-                        let (registered, closed) = self.cluster.register_connection(self.label, &mut stream);
+                        let (registered, closed) = self.cluster.connections().register(self.label, &mut stream);
                         let outage = registered.outage().clone();
                         if self.needs_log && outage.current().is_some() {
                             // Clients try their next address after a reset. An orderly close can mean a failed login.
                             self.cluster.metrics().connections_refused.get_or_create(&self.label).inc();
                             stream.reset();
-                        } else if let Some(place) = self.cluster.place_for_client() {
+                        } else if let Some(place) = self.cluster.connections().take_slot() {
                             let connection = connection(stream, registered);
                             connections.spawn(self.admit(&stop, place, delay, closed, outage, connection));
                         } else {

@@ -101,7 +101,7 @@ pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbin
             div.tree {
                 (node("exchange", &from_one[0].source))
                 ul { @for binding in from_one {
-                    @let subject = image.subject_of(vhost, binding);
+                    @let subject = image.streams().subject_of(vhost, binding);
                     li {
                         span.edge { code {
                             (spaced(&subject.unwrap_or(&binding.key)))

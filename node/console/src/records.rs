@@ -26,7 +26,7 @@ impl Entries {
     pub fn of(request: &Request, topic: &Topic) -> Option<Self> {
         let queue = request.rooms.image().queue_of_topic(topic.id)?.clone();
         let form = EntryForm::of(queue.kind())?;
-        let stream = request.rooms.queues.readable_stream(&request.caller, &queue)?;
+        let stream = request.rooms.queues.inspection().readable_stream(&request.caller, &queue)?;
         Some(Self { form, stream, topic: topic.name.clone() })
     }
 
@@ -91,7 +91,7 @@ pub async fn rows(
         return Ok(records.iter().map(|record| row(&topic.name, record, &previews)).collect());
     };
     let offsets: Vec<i64> = records.iter().map(|record| record.view.offset).collect();
-    let found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
+    let found = request.rooms.queues.inspection().entries_at(&entries.stream, offsets).await?;
     Ok(records.iter().filter_map(|record| found.get(&record.view.offset)).map(|entry| entries.row(entry)).collect())
 }
 

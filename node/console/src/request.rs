@@ -147,13 +147,13 @@ impl Request {
 
     /// Host and port of a node's listener, for the browser's machine.
     pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
-        let (host, port) = self.rooms.cluster.node_address(node, kind, HERE)?;
+        let (host, port) = self.rooms.cluster.nodes().address(node, kind, HERE)?;
         Some(self.for_browser(&host, port))
     }
 
     /// The names and addresses of a node's extra Kafka listeners.
     pub fn extra_addresses(&self, node: NodeId) -> Vec<(String, String)> {
-        let found = self.rooms.cluster.extra_addresses(node, HERE).into_iter();
+        let found = self.rooms.cluster.nodes().extra_addresses(node, HERE).into_iter();
         found.map(|(name, (host, port))| (name, self.for_browser(&host, port))).collect()
     }
 
@@ -176,13 +176,13 @@ impl Request {
 
     pub fn node(&self) -> Result<NodeReport> {
         let id = self.number("node")?.map(NodeId);
-        let found = self.rooms.cluster.nodes().into_iter().find(|node| Some(node.id) == id);
+        let found = self.rooms.cluster.nodes().list().into_iter().find(|node| Some(node.id) == id);
         found.ok_or_else(|| Failure::missing("node", self.text("node")))
     }
 
     pub async fn connection(&self) -> Result<ClientReport> {
         let name = self.text("connection");
-        let all = self.rooms.cluster.gather_clients(ClientScope::All).await;
+        let all = self.rooms.cluster.connections().gather_clients(ClientScope::All).await;
         let found = all.rows.into_iter().find(|client| client.connection.name == name);
         found.ok_or_else(|| Failure::missing("connection", name))
     }
@@ -209,7 +209,7 @@ impl Request {
     }
 
     pub fn queue_named(&self, name: &str) -> Result<Arc<Queue>> {
-        self.rooms.queues.queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
+        self.rooms.queues.topology().queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
     }
 
     pub fn cursor<A: Action>(&self, action: A) -> Result<Permit<A, NamedCursor>> {

@@ -116,7 +116,7 @@ pub fn topic_configs(request: &Request, topic: Option<&Topic>) -> Vec<Offer> {
     for key in TOPIC_KEYS {
         let value = topic.and_then(|topic| topic.configs.get(key.name));
         if key.support == Support::Honoured || value.is_some() {
-            let inherited = Some(image.broker_value(key.broker_name, None)).filter(|value| !value.is_empty());
+            let inherited = Some(image.configs().broker_value(key.broker_name, None)).filter(|value| !value.is_empty());
             let offer = config_offer(key.name, key, value.map(String::as_str), inherited.or(key.default));
             offers.push(Offer { is_rare: !COMMON_CONFIGS.contains(&key.name), ..offer });
         }
@@ -127,7 +127,7 @@ pub fn topic_configs(request: &Request, topic: Option<&Topic>) -> Vec<Offer> {
 /// The one setting that the request names, of the cluster or of a node.
 pub fn cluster_config(request: &Request) -> Vec<Offer> {
     let name = request.text("config");
-    let Some(setting) = request.rooms.cluster.settings().into_iter().find(|it| it.key == name) else {
+    let Some(setting) = request.rooms.cluster.settings().list().into_iter().find(|it| it.key == name) else {
         return Vec::new();
     };
     let key = config::broker_key(config::kept_name(name)).unwrap_or(&config::UNKNOWN_BROKER_KEY);

@@ -145,7 +145,9 @@ fn serve_led(components: Arc<LogComponents>, from: NodeId, request: Request, par
             Box::pin(async move { with_records(&log, response.await).await })
         }
         Request::Seek(to) => bare(async move {
-            let Ok(to) = log.context.node_logs().offset_of(&log.local, to).await else { return Response::NotHere };
+            let Ok(to) = log.context.node_logs().offset_at_position(&log.local, to).await else {
+                return Response::NotHere;
+            };
             log.queue_loop.ask(|responder| Command::Seek { to, responder }).await
         }),
         Request::Deliver { .. } | Request::ReportConsumers | Request::Reply(_) | Request::Mirror => {

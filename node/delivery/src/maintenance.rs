@@ -149,8 +149,14 @@ impl Maintenance {
     async fn round(&self) -> Result<Option<Duration>> {
         self.commit_rules().await?;
         self.log.commit_upkeep().await?;
-        let limits =
-            self.log.context.image().subject_stream(&self.log.queue).map(|stream| stream.limits).unwrap_or_default();
+        let limits = self
+            .log
+            .context
+            .image()
+            .streams()
+            .subject_stream(&self.log.queue)
+            .map(|stream| stream.limits)
+            .unwrap_or_default();
         let of_readers = self.readers.maintain().await?;
         let mut cursors = self.consumers.maintained();
         if cursors.is_empty() && limits.age_ms.is_none() {
@@ -217,7 +223,7 @@ impl Maintenance {
 
     /// Returns the command that updates the stream's limits, if the metadata image has a newer version than the log.
     fn newer_rules(&self) -> Option<Command> {
-        let limits = self.log.context.image.borrow().subject_stream(&self.log.queue)?.limits;
+        let limits = self.log.context.image.borrow().streams().subject_stream(&self.log.queue)?.limits;
         let version = self.log.machine(|machine| machine.stream().limits().version).ok()?;
         (version < limits.version).then_some(Command::Keep(Named(limits)))
     }

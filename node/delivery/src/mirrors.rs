@@ -122,7 +122,7 @@ async fn append(
 
     let limits = current_limits(base, local)?;
     let bytes_max =
-        if limits.is_some() { STEP_BYTES_MAX } else { image.max_message_bytes(topic, Some(base.node_id())) };
+        if limits.is_some() { STEP_BYTES_MAX } else { image.configs().max_message_bytes(topic, Some(base.node_id())) };
     let mut packer = Packer::new(placement, limits, bytes_max, base.clock().wall_ms());
     for batch in batches {
         packer.add(batch)?;
@@ -142,7 +142,7 @@ async fn append(
 /// image, because earlier limits could leave records out of the index or delete them.
 fn current_limits(base: &Base, local: &LocalPartition) -> Result<Option<StreamLimits>> {
     let image = base.image();
-    let stream = image.queue_of_topic(local.placement().id).and_then(|queue| image.subject_stream(queue));
+    let stream = image.queue_of_topic(local.placement().id).and_then(|queue| image.streams().subject_stream(queue));
     let applied = local.raft().partition(|machine| machine.stream().limits()).unwrap_or_default();
     if stream.is_some_and(|stream| stream.limits.version > applied.version) {
         return Err(unavailable("the stream has not applied its configuration yet"));

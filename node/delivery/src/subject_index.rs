@@ -251,7 +251,7 @@ impl SubjectIndex {
         query.span.end = query.span.end.min(reach);
         let replica = self.log.local.raft().replica();
         let asked = query.clone();
-        let storage = &self.log.context.reader;
+        let storage = &self.log.context.log_reader;
         match storage.derived(self.log.local.group(), move |stored| lookup::find(stored, replica, &asked)).await {
             Ok(hits) => Ok(hits),
             Err(error) => {

@@ -126,7 +126,7 @@ fn check_membership(loaded: &Loaded) -> Result<()> {
 }
 
 fn refuse_member_without_listeners(rooms: &Rooms) -> Result<()> {
-    let has_others = || rooms.image().nodes.len() > 1 || rooms.cluster.missing_majority().is_some();
+    let has_others = || rooms.image().nodes.len() > 1 || rooms.cluster.health().missing_majority().is_some();
     if rooms.config().listeners.peer.bind == NOWHERE && has_others() {
         let why = "the data directory belongs to a cluster of several nodes: use `connect`, or pass the node's \
                    listener settings to `open_with`";

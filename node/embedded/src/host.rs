@@ -149,7 +149,7 @@ async fn serve(
 async fn become_ready(rooms: &Rooms, plan: &Plan) -> Result<()> {
     let began = Instant::now();
     loop {
-        let readiness = rooms.cluster.readiness();
+        let readiness = rooms.cluster.health().readiness();
         (plan.check)(rooms)?;
         if readiness.ready {
             break;
@@ -159,12 +159,12 @@ async fn become_ready(rooms: &Rooms, plan: &Plan) -> Result<()> {
         }
         sleep(READY_POLL).await;
     }
-    rooms.cluster.await_level().await;
+    rooms.cluster.metadata().await_level().await;
 
     if !plan.cluster_settings.is_empty() {
         let set = plan.cluster_settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let change = node_cluster::SettingsChange { set, ..Default::default() };
-        let changed = rooms.cluster.change_settings(&node_cluster::access::Caller::owner(), change).await;
+        let changed = rooms.cluster.settings().change(&node_cluster::access::Caller::owner(), change).await;
         changed.map_err(|error| Error::Failed(error.to_string()))?;
     }
     Ok(())

@@ -162,7 +162,7 @@ impl Groups {
         }
         let topics = vec![NewTopic::named(CONSUMER_OFFSETS, random_topic_id())];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-        if let Err(error) = self.0.cluster.control(Permit::node(create)).await {
+        if let Err(error) = self.0.cluster.metadata().control(Permit::node(create)).await {
             tracing::info!(%error, "cannot create the internal topic {CONSUMER_OFFSETS} yet");
         }
     }

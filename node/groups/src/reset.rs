@@ -99,7 +99,7 @@ struct Target {
 impl Groups {
     /// Commits the offsets of a position for a group without members, and returns them beside the old ones.
     #[doc(hidden)]
-    pub async fn reset_group(&self, caller: &Caller, reset: Reset<'_>) -> Result<Vec<OffsetMove>, NotChanged> {
+    pub async fn reset_offsets(&self, caller: &Caller, reset: Reset<'_>) -> Result<Vec<OffsetMove>, NotChanged> {
         let access = self.0.cluster.access();
         access.authorize(caller, Read, Resource::group(reset.group))?;
         let group = self.without_members(reset.group).await?;

@@ -119,7 +119,7 @@ impl Groups {
         self.check_id(id)?;
         self.coordinated(id)?;
 
-        let timeout_max_ms = self.image().broker_value(TRANSACTION_TIMEOUT_MAX, Some(self.node_id())).parse();
+        let timeout_max_ms = self.image().configs().broker_value(TRANSACTION_TIMEOUT_MAX, Some(self.node_id())).parse();
         let change = TransactionChange::Init(transaction::InitProducer {
             producer: init.current,
             timeout_ms: init.timeout_ms,

@@ -156,7 +156,7 @@ impl Client {
             via,
             extra_listener: stream.extra_listener(),
             peer,
-            topics: rooms.cluster.auto_create_meter(),
+            topics: rooms.cluster.topics().auto_create_meter(),
             throttle: registered.throttle().clone(),
             answered: stream.reset_until(),
             closed: SetOnce::new(),
@@ -235,8 +235,8 @@ impl Call {
     fn endpoint(&self, node: NodeId) -> Option<(String, u16, Option<String>)> {
         let cluster = &self.rooms().cluster;
         let (host, port) = match &self.client.extra_listener {
-            Some(extra) => cluster.listener_address(node, &extra.registered_name(), self.client.via)?,
-            None => cluster.node_address(node, ListenerKind::Kafka, self.client.via)?,
+            Some(extra) => cluster.nodes().listener_address(node, &extra.registered_name(), self.client.via)?,
+            None => cluster.nodes().address(node, ListenerKind::Kafka, self.client.via)?,
         };
         let rack = self.rooms().image().nodes.get(&node).and_then(|node| node.rack.clone());
         Some((host, port, rack))

@@ -65,7 +65,7 @@ pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
         alive,
         unreachable,
         leader: move |group| rooms.leader_or_former(group),
-        behind: Box::new(move |group| lag.cluster.behind(group)),
+        behind: Box::new(move |group| lag.cluster.replicas().behind(group)),
     }
 }
 

@@ -74,7 +74,8 @@ impl Greeting {
         let cluster = &shared.rooms.cluster;
         let switches = cluster.access().switches();
         let Situation { serving, is_leaving } = shared.situation.borrow().clone();
-        let addresses = serving.into_iter().filter_map(|node| cluster.node_address(node, ListenerKind::Nats, self.via));
+        let addresses =
+            serving.into_iter().filter_map(|node| cluster.nodes().address(node, ListenerKind::Nats, self.via));
         let url = |(host, port): (String, u16)| match host.contains(':') {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),

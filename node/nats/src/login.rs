@@ -176,10 +176,10 @@ async fn admit(
         return Err(VIOLATION.to_owned());
     }
 
-    shared.rooms.cluster.require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
+    shared.rooms.cluster.metadata().require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
     let subjects = &shared.rooms.subjects;
     let session = subjects.session(caller, &vhost).map_err(|_| VIOLATION)?;
-    if !subjects.queues().has_vhost(&vhost) {
+    if !subjects.queues().topology().has_vhost(&vhost) {
         return Err(format!("Virtual host {vhost} does not exist"));
     }
 

@@ -63,7 +63,7 @@ impl Keys {
         let mut types = Vec::new();
         let mut others = Vec::new();
         for key in keys {
-            match self.queues.stream_for(caller, Describe, key)? {
+            match self.queues.streams().stream_for(caller, Describe, key)? {
                 Some(_) => types.push(KeyType::Stream),
                 None => others.push(*key),
             }
@@ -76,7 +76,7 @@ impl Keys {
     /// Rejects a stream command with `WrongType` if none of its keys names a log and at least one is a string. Only
     /// strings on which the caller has `right` count, so the error does not reveal other strings.
     pub async fn refuse_strings(&self, caller: &Caller, right: Operation, mut keys: Vec<&str>) -> Result<(), KeyError> {
-        if self.queues.strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
+        if self.queues.streams().strings_log().is_none() || keys.iter().any(|key| self.is_log(key)) {
             return Ok(());
         }
         keys.retain(|key| self.access.may(caller, right, &resource(key)));
@@ -93,18 +93,19 @@ impl Keys {
         key: &str,
     ) -> Result<Option<Permit<A, StreamHandle>>, KeyError> {
         if self.is_log(key) {
-            return self.queues.stream_for(caller, action, key);
+            return self.queues.streams().stream_for(caller, action, key);
         }
 
         // In the authorization mode `Watch`, a caller with neither right is served, and the missing right is listed.
         // That right should be `write` if the key may be a string.
         let has = |operation| self.access.has_rights(caller, operation, &resource(key));
         let may_write = self.access.may(caller, Operation::Write, &resource(key));
-        if may_write && (has(Operation::Write) || (self.queues.strings_log().is_some() && !has(A::OPERATION))) {
+        if may_write && (has(Operation::Write) || (self.queues.streams().strings_log().is_some() && !has(A::OPERATION)))
+        {
             self.authorize_key(caller, Write, key)?;
             return Ok(None);
         }
-        self.queues.stream_for(caller, action, key)
+        self.queues.streams().stream_for(caller, action, key)
     }
 
     /// Deletes the strings among `keys` (DEL), and returns how many were deleted. The keys must have passed
@@ -152,7 +153,7 @@ impl Keys {
 
     /// Whether the key names a stream, a queue or a topic.
     fn is_log(&self, key: &str) -> bool {
-        !matches!(self.queues.stream(key), Ok(None))
+        !matches!(self.queues.streams().get(key), Ok(None))
     }
 
     fn authorize_key(&self, caller: &Caller, action: impl Action, key: &str) -> Result<(), Forbidden> {
@@ -166,7 +167,7 @@ impl Keys {
     /// Looks up strings without authorization. Returns an element for each key, or an empty list if the cluster has no
     /// log of strings yet.
     async fn find_strings(&self, keys: &[&str], with_values: bool) -> Result<Vec<Option<FoundKey>>, StreamError> {
-        let Some(log) = self.queues.strings_log() else { return Ok(Vec::new()) };
+        let Some(log) = self.queues.streams().strings_log() else { return Ok(Vec::new()) };
         Box::pin(self.streams.find_keys(&log, keys, with_values)).await
     }
 }

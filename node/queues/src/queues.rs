@@ -17,20 +17,17 @@
 //!
 //! # Inspection
 //! `entries` shows operators a Redis stream, a JetStream stream or a bucket as the clients of that protocol see it.
-mod dead_letters;
 mod deletion;
 mod engine;
-mod entries;
 pub mod headers;
 mod history;
+mod inspection;
 mod operate;
-mod peek;
 pub mod publication;
 mod redrive;
 pub mod replies;
 mod restore;
 mod streams;
-mod strings;
 mod topology;
 
 use std::ops::Deref;
@@ -38,16 +35,16 @@ use std::sync::Arc;
 
 use node_base::Base;
 pub use node_base::Rules;
-use node_base::log_limit::LogLimit;
 use node_cluster::Cluster;
 use node_cluster::access::Access;
 use node_cluster::log::Log;
 use node_delivery::Delivery;
 
-pub use deletion::{DeleteIf, NotDeleted};
-pub use entries::{EntryForm, EntryPage, EntryQuery, EntryReport, config_in_words, stream_config};
-pub use history::tenants::reclaim_tenant_history;
-pub use history::{NotTrimmed, Trimmed};
+pub use deletion::{DeleteIf, NotDeleted, QueueDeletion};
+pub use history::{NotTrimmed, QueueHistory, Trimmed};
+pub use inspection::{
+    EntryForm, EntryPage, EntryQuery, EntryReport, MessageReport, QueueInspection, config_in_words, stream_config,
+};
 pub use node_base::rpc::tools::{MessageView, QueueCursorView, StateCounts, Stretch};
 pub use node_delivery::{
     CREDIT_MAX, ConsumeError, ConsumerSpec, Deaths, Delivered, Events, GetResult, Message, MessagesLost, PEEK_MAX,
@@ -55,16 +52,14 @@ pub use node_delivery::{
     Subscription,
 };
 pub use operate::{NotSought, QueueChange};
-pub use peek::MessageReport;
 pub use redrive::Redriven;
-pub use restore::{NotRestored, RestorePlan, RestoreRequest};
-
-pub use streams::KeyError;
-pub use topology::await_first_leader;
+pub use restore::{NotRestored, QueueRestore, RestorePlan, RestoreRequest};
+pub use streams::{KeyError, StreamLogs};
 pub use topology::{
     ArgumentError, ArgumentsOf, BindingReport, Declaration, DeclaredQueue, DestinationKind, Draft, ExchangeDeclaration,
-    ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, STREAM_IN_NAME_ONLY,
-    Scalar, StreamDeclaration, Streams, TopologyFailure, Values, VhostReport,
+    ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueKind, QueueReport, QueueReports,
+    QueueTopology, STREAM_IN_NAME_ONLY, Scalar, StreamDeclaration, Streams, TopologyFailure, Values, VhostReport,
+    await_first_leader,
 };
 
 /// The RabbitMQ version that is reported to clients and tools. Some require a minimum, or enable features by it.
@@ -78,7 +73,13 @@ struct Inner {
     log: Log,
     cluster: Cluster,
     delivery: Delivery,
-    mistaken_streams: LogLimit,
+    topology: QueueTopology,
+    deletion: QueueDeletion,
+    streams: StreamLogs,
+    history: QueueHistory,
+    reports: QueueReports,
+    inspection: QueueInspection,
+    restore: QueueRestore,
     replies: replies::Replies,
 }
 
@@ -93,17 +94,59 @@ impl Deref for Queues {
 impl Queues {
     pub fn new(log: Log, cluster: Cluster) -> Self {
         let delivery = Delivery::new(log.clone(), cluster.clone());
+        let topology = QueueTopology::new(cluster.clone(), delivery.clone());
+        let deletion = QueueDeletion::new(cluster.clone(), delivery.clone(), topology.clone());
+        let streams =
+            StreamLogs::new(cluster.clone(), log.clone(), delivery.clone(), topology.clone(), deletion.clone());
+        let history = QueueHistory::new(cluster.clone(), log.clone(), delivery.clone());
+        let reports = QueueReports::new(cluster.clone(), delivery.clone(), topology.clone(), history.clone());
+        let inspection = QueueInspection::new(cluster.clone(), delivery.clone());
+        let restore = QueueRestore::new(cluster.clone(), delivery.clone(), topology.clone(), streams.clone());
         Self(Arc::new(Inner {
             log,
             cluster,
             delivery,
-            mistaken_streams: LogLimit::default(),
+            topology,
+            deletion,
+            streams,
+            history,
+            reports,
+            inspection,
+            restore,
             replies: replies::Replies::default(),
         }))
     }
 
     pub fn delivery(&self) -> &Delivery {
         &self.0.delivery
+    }
+
+    pub fn topology(&self) -> &QueueTopology {
+        &self.0.topology
+    }
+
+    pub fn deletion(&self) -> &QueueDeletion {
+        &self.0.deletion
+    }
+
+    pub fn streams(&self) -> &StreamLogs {
+        &self.0.streams
+    }
+
+    pub fn history(&self) -> &QueueHistory {
+        &self.0.history
+    }
+
+    pub fn reports(&self) -> &QueueReports {
+        &self.0.reports
+    }
+
+    pub fn inspection(&self) -> &QueueInspection {
+        &self.0.inspection
+    }
+
+    pub fn restore(&self) -> &QueueRestore {
+        &self.0.restore
     }
 
     pub(crate) fn access(&self) -> &Access {

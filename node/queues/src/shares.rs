@@ -151,7 +151,7 @@ impl Shares {
         if !self.access().may(caller, Operation::DescribeConfigs, &GroupName(group)) {
             return None;
         }
-        let mut configs = self.image().describe_named(&ConfigResource::Group(group.to_owned()), None);
+        let mut configs = self.image().configs().describe_named(&ConfigResource::Group(group.to_owned()), None);
         configs
             .retain(|config| matches!(config.key.support, Support::Honoured) && !config.name.starts_with("consumer."));
         Some(configs.into_iter().map(|config| (config.name.to_owned(), config.value.unwrap_or_default())).collect())

@@ -227,7 +227,7 @@ impl Client {
 
     /// Whether the key is missing from this node's image.
     pub fn lacks(&self, key: &[u8]) -> bool {
-        str::from_utf8(key).is_ok_and(|key| matches!(self.queues().stream(key), Ok(None)))
+        str::from_utf8(key).is_ok_and(|key| matches!(self.queues().streams().get(key), Ok(None)))
     }
 
     /// Notes a deletion or a changed setting in the audit log.
@@ -241,7 +241,7 @@ impl Client {
         if !keys.iter().any(|key| self.lacks(key)) {
             return Ok(());
         }
-        let is_current = match may_be_strings && self.queues().strings_log().is_none() {
+        let is_current = match may_be_strings && self.queues().streams().strings_log().is_none() {
             true => Box::pin(self.shared.check_image_after(read_at)).await,
             false => Box::pin(self.shared.check_image_for(read_at)).await,
         };
@@ -254,7 +254,7 @@ impl Client {
     }
 
     pub fn find<A: Action>(&self, action: A, key: &str) -> Result<Option<Permit<A, StreamHandle>>> {
-        Ok(self.queues().stream_for(&self.caller(), action, key)?)
+        Ok(self.queues().streams().stream_for(&self.caller(), action, key)?)
     }
 
     pub fn stream<A: Action>(&self, action: A, key: &str) -> Result<Permit<A, StreamHandle>> {

@@ -107,7 +107,7 @@ impl Job {
     async fn check_keys(&self, client: &Client) -> Result<()> {
         let verb = self.command.verb;
         let is_for_strings = strings::is_set(verb) || matches!(verb, Verb::Get | Verb::GetDel | Verb::DelEx);
-        if is_for_strings && client.queues().strings_log().is_some() {
+        if is_for_strings && client.queues().streams().strings_log().is_some() {
             return Ok(());
         }
 

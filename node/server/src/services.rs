@@ -50,7 +50,7 @@ impl Services for NodeServices {
 
     fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
         let rooms = self.rooms.clone();
-        async move { rooms.cluster.serve_control(command).await }.boxed()
+        async move { rooms.cluster.metadata().serve_control(command).await }.boxed()
     }
 
     fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
@@ -127,38 +127,38 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
     let reports = queues.delivery().reports();
     Ok(match question {
         Question::HandOver { group, to } => {
-            cluster.hand_over_here(group, to).await?;
+            cluster.leaders().hand_over_here(group, to).await?;
             Answered::HandedOver
         }
-        Question::Quorum(group) => Answered::Quorum(cluster.quorum_here(group)?),
+        Question::Quorum(group) => Answered::Quorum(cluster.leaders().quorum_here(group)?),
         Question::Sizes => Answered::Sizes(cluster.sizes_here()),
         Question::TenantSizes => Answered::Sizes(cluster.tenant_sizes_here()),
         Question::Image(version) => {
-            cluster.await_image_here(version).await?;
+            cluster.metadata().await_image_here(version).await?;
             Answered::Image
         }
-        Question::State => Answered::State(cluster.state_here()),
+        Question::State => Answered::State(cluster.health().state_here()),
         Question::NearLimits => Answered::NearLimits(Report(rooms.monitor.near_limits_here())),
         Question::Duplicates => Answered::Duplicates(Report(rooms.peers.directory().duplicates())),
         Question::Migrations => Answered::Migrations(Report(node_services::monitor::migrations_here(cluster))),
-        Question::Digests => Answered::Digests(Report(cluster.digests_here().await)),
-        Question::LastIndex(group) => Answered::LastIndex(cluster.last_index_here(group).await?),
+        Question::Digests => Answered::Digests(Report(cluster.digests().digests_here().await)),
+        Question::LastIndex(group) => Answered::LastIndex(cluster.digests().last_index_here(group).await?),
         Question::DiskContents => {
-            Answered::DiskContents(Report(rooms.reader.disk_usage().map_err(RemoteError::failed)?.into()))
+            Answered::DiskContents(Report(rooms.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
         }
-        Question::Connections => Answered::Connections(cluster.connections_here()),
-        Question::Publishers => Answered::Publishers(cluster.publishers_here()),
+        Question::Connections => Answered::Connections(cluster.connections().connections_here()),
+        Question::Publishers => Answered::Publishers(cluster.connections().publishers_here()),
         Question::Security => Answered::Security(Report(rooms.access.report_here())),
         Question::CloseConnection { name, why } => {
-            Answered::Closed(cluster.close_connection_here(ClientScope::Amqp, &name, &why))
+            Answered::Closed(cluster.connections().close_connection_here(ClientScope::Amqp, &name, &why))
         }
-        Question::Clients => Answered::Clients(Report(cluster.clients_here())),
+        Question::Clients => Answered::Clients(Report(cluster.connections().clients_here())),
         Question::CloseClient { name, why } => {
-            Answered::Closed(cluster.close_connection_here(ClientScope::All, &name, &why))
+            Answered::Closed(cluster.connections().close_connection_here(ClientScope::All, &name, &why))
         }
 
-        Question::Backup(id, step) => rooms.backups.answer(id, step.0).await?,
-        Question::Recovery(question) => rooms.recovery.answer(question.0).await?,
+        Question::Backup(id, step) => rooms.backups.serve_peer(id, step.0).await?,
+        Question::Recovery(question) => rooms.recovery.serve_peer(question.0).await?,
 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
         Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await.groups),
@@ -181,10 +181,10 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
         Question::Queues(only) => Answered::Queues(reports.stats_here(only)),
         Question::Channels(queue) => Answered::Channels(reports.channels_here(queue)),
         Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(rooms, log)),
-        Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history_bytes_here(queue)?),
+        Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history().history_bytes_here(queue)?),
         Question::HotKey(queue) => Answered::HotKey(Report(reports.hot_key_here(queue).await?)),
         Question::ReachedBounds => Answered::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await)),
-        Question::Strings(log) => Answered::Strings(Report(queues.strings_state_here(log)?)),
+        Question::Strings(log) => Answered::Strings(Report(queues.streams().strings_state_here(log)?)),
         Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
 
         Question::NamedCursors(of) => Answered::NamedCursors(Report(reports.logs_led_here(&of.0).await)),
@@ -192,7 +192,7 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
         }
 
-        Question::Archiver(question) => Answered::Archiver(Report(rooms.archiver.answer(question.0).await?)),
+        Question::Archiver(question) => Answered::Archiver(Report(rooms.archiver.serve_peer(question.0).await?)),
 
         Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
     })
@@ -225,7 +225,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
         Request::Cursor { queue, from, count } => {
             Response::Cursor(queues.delivery().reports().cursor_here(queue, from, count).await?)
         }
-        Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.dead_letter_routes_here()),
+        Request::DeadLetterRoutes => Response::DeadLetterRoutes(queues.inspection().dead_letter_routes_here()),
 
         Request::History(subject, span) => Response::History(monitor.series_here(&subject, span)),
     })

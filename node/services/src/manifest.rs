@@ -56,7 +56,7 @@ pub enum ApplyError {
 /// The manifest that recreates the cluster's objects.
 pub async fn export(rooms: &Rooms, caller: &Caller) -> Result<ManifestExport, ApplyError> {
     rooms.access.require(caller, EXPORT_ACCESS).await.map_err(NotSecured::from)?;
-    let draft = Box::pin(rooms.queues.draft_topology()).await?;
+    let draft = Box::pin(rooms.queues.topology().draft()).await?;
     let mut manifest = inventory(draft.image()).into_manifest();
     for (kind, entries) in &mut manifest {
         for fields in entries {
@@ -74,10 +74,10 @@ pub async fn export(rooms: &Rooms, caller: &Caller) -> Result<ManifestExport, Ap
 pub async fn apply(rooms: &Rooms, caller: &Caller, request: ApplyRequest) -> Result<ApplyReport, ApplyError> {
     rooms.access.require(caller, APPLY_ACCESS).await.map_err(NotSecured::from)?;
     if request.manifest.keys().any(|kind| kind.is_security()) {
-        rooms.cluster.may_secure(caller).await?;
+        rooms.cluster.security().may_secure(caller).await?;
     }
-    let draft = Box::pin(rooms.queues.draft_topology()).await?;
-    let mut planner = Planner::new(rooms, caller, draft, rooms.cluster.config_intake().await.strict());
+    let draft = Box::pin(rooms.queues.topology().draft()).await?;
+    let mut planner = Planner::new(rooms, caller, draft, rooms.cluster.settings().config_intake().await.strict());
     let report = Box::pin(plan_all(&mut planner, &request.manifest)).await;
 
     if request.dry_run {

@@ -191,7 +191,7 @@ fn check_step<'a>(migration: &'a Migration, request: &PartitionStep) -> Result<&
 
 async fn admit(cluster: &Cluster, caller: &Caller) -> Result<(), MigrationError> {
     cluster.access().require(caller, MIGRATE_ACCESS).await?;
-    cluster.require(Level::V6).await.map_err(|too_low| MigrationError::Refused(too_low.to_string()))
+    cluster.metadata().require(Level::V6).await.map_err(|too_low| MigrationError::Refused(too_low.to_string()))
 }
 
 async fn current_image(cluster: &Cluster) -> Result<Arc<Image>, MigrationError> {
@@ -208,7 +208,7 @@ fn find(image: &Image, name: &str) -> Result<Arc<Migration>, MigrationError> {
 
 /// Returns the version of the image that has the change.
 async fn propose(cluster: &Cluster, command: MigrationCommand) -> Result<u64, MigrationError> {
-    let reply = cluster.control(Permit::node(Command::Migrate(Named(Box::new(command))))).await?;
+    let reply = cluster.metadata().control(Permit::node(Command::Migrate(Named(Box::new(command))))).await?;
     outcome::only(outcome::each(reply.outcome)?)??;
     Ok(reply.version)
 }

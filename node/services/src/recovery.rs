@@ -144,7 +144,7 @@ impl Recovery {
     }
 
     #[doc(hidden)]
-    pub async fn answer(&self, question: RecoveryQuestion) -> Result<Answered, RemoteError> {
+    pub async fn serve_peer(&self, question: RecoveryQuestion) -> Result<Answered, RemoteError> {
         Box::pin(participant::answer(self, question)).await
     }
 

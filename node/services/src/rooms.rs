@@ -40,7 +40,7 @@ pub struct Rooms {
 impl Rooms {
     /// The counters of the node's store.
     pub fn storage_stats(&self) -> Arc<storage::Stats> {
-        self.reader.stats()
+        self.log_reader.stats()
     }
 
     pub fn new(

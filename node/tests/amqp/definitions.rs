@@ -30,7 +30,7 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ],
     });
     let (status, mut report) = asked(&node, "POST /api/definitions?dry_run", &document).await;
-    assert_eq!((status, node.rooms().queues.has_vhost("shop")), (200, false), "{report}");
+    assert_eq!((status, node.rooms().queues.topology().has_vhost("shop")), (200, false), "{report}");
     assert_eq!(report["made"], json!({ "vhost": 1, "queue": 1, "binding": 1 }));
     assert_eq!(report["taken"], json!({ "vhost": 1, "queue": 2, "binding": 1 }));
     let faults = [
@@ -118,7 +118,7 @@ async fn files_are_read_as_they_were_saved_or_refused_with_the_cause() {
         ("form", format!("{form}{}\r\n--b--\r\n", text("form")).into_bytes()),
     ] {
         assert_eq!(raw(&node, POST, GUEST, &file).await.0, 204, "{name}");
-        assert!(node.rooms().queues.has_vhost(&format!("größe-{name}")), "{name}");
+        assert!(node.rooms().queues.topology().has_vhost(&format!("größe-{name}")), "{name}");
     }
     for (file, why) in [
         (&b"{\n\"vhosts\": [{\"name\": \"gr\xf6\xdfe\"}]}"[..], "line 2 is not UTF-8"),
@@ -143,7 +143,7 @@ async fn an_import_outlives_its_client_and_a_second_one_proposes_nothing() {
     let ended = async || Some(get(&node, "/api/import-status").await).filter(|report| report["state"] == "done");
     let all = json!({ "queue": 1, "binding": 1_000 });
     assert_has(&until("the import's end", ended).await, &json!({ "made": all, "remaining": 0 }));
-    assert_eq!(node.rooms().queues.binding_reports().len(), 1_000);
+    assert_eq!(node.rooms().queues.reports().bindings().len(), 1_000);
 
     assert_eq!(import(&node, &document).await.0, 204);
     let report = get(&node, "/api/import-status").await;
@@ -187,8 +187,8 @@ async fn the_streams_of_redis_and_nats_keep_their_kind_and_stay_out_of_the_lists
         assert_eq!(import(&target, &exported).await.0, 204);
         assert_eq!(get(&target, "/api/definitions").await, exported);
     }
-    let kinds =
-        ["KV_prices", "SHOP", "jobs:eu"].map(|name| target.rooms().queues.queue("/", name).unwrap().kind().key());
+    let kinds = ["KV_prices", "SHOP", "jobs:eu"]
+        .map(|name| target.rooms().queues.topology().queue("/", name).unwrap().kind().key());
     assert_eq!(kinds, ["bucket", "jetstream_stream", "redis_stream"]);
 
     for (row, why) in [

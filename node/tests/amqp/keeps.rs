@@ -157,7 +157,7 @@ async fn large_messages_that_are_rejected_out_of_order_reach_the_dead_letter_que
 
     // The target is full, so the dead letters wait in the order of their rejection.
     let queues = &node.rooms().queues;
-    let group = queues.queue("/", "jobs").unwrap().partition_group;
+    let group = queues.topology().queue("/", "jobs").unwrap().partition_group;
     let count = |set: &AckSet| set.targets().map(|target| set.sendings(target).count()).sum::<usize>();
     let waiting = || queues.delivery().reports().read_cursor(group, count);
     client.send(1, basic::Reject { delivery_tag: 50, requeue: false }).await;
@@ -191,7 +191,8 @@ async fn dead_letters_wait_for_room_in_their_target_and_keep_their_queue_from_ex
     for body in 0..20 {
         assert_eq!(*client.delivery().await.2.body, [body]);
     }
-    until("the end of the source", async || node.rooms().queues.queue("/", "brief").is_none().then_some(())).await;
+    until("the end of the source", async || node.rooms().queues.topology().queue("/", "brief").is_none().then_some(()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,7 +232,7 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
     assert_eq!(count(&mut client, "jobs").await, 0, "a count waits for the queue's leader");
 
     let rooms = node.rooms();
-    let queue = rooms.queues.queue("/", "jobs").expect("declared");
+    let queue = rooms.queues.topology().queue("/", "jobs").expect("declared");
     let reports = rooms.queues.delivery().reports();
     let room = || reports.read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);
     let mut batch = BatchBuilder::new(Compression::None);

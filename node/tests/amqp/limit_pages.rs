@@ -103,10 +103,10 @@ async fn a_user_s_limits_are_ignored_at_level_4_and_never_in_silence_above() {
         let password = Some(passwords::keys_of("the-password").await.unwrap());
         let tags = Some(vec!["administrator".to_owned()]);
         let root = UserChange { name: "root".to_owned(), tags, password, ..UserChange::default() };
-        cluster.secure_one(&owner, SecurityChange::PutUser(root)).await.unwrap();
+        cluster.security().secure_one(&owner, SecurityChange::PutUser(root)).await.unwrap();
         let of_user = |number| QuotaEntity::of_user(&format!("u{number}"));
         let filler = |number| QuotaChange::new(of_user(number), [("max-channels", Some(1.0))]).unwrap();
-        cluster.change_quotas(&owner, (0..QUOTAS_MAX).map(filler).collect(), false).await.unwrap();
+        cluster.settings().change_quotas(&owner, (0..QUOTAS_MAX).map(filler).collect(), false).await.unwrap();
 
         let user = json!({ "password": "another-password", "limits": limits }).to_string();
         let (found, _, answer) = raw(&node, "PUT /api/users/ann", ROOT, &user).await;

@@ -16,7 +16,7 @@ const LARGE: &[u8] = &[7; 100 << 10];
 
 async fn set(node: &Node, entity: QuotaEntity, key: &str, value: Option<f64>) {
     let change = QuotaChange::new(entity, [(key, value)]).expect("a valid quota");
-    node.rooms().cluster.change_quota(&Caller::owner(), change).await.expect("the quota is set");
+    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.expect("the quota is set");
 }
 
 /// Returns once the rate holds for guest.

@@ -325,7 +325,7 @@ async fn a_missing_founder_is_reported_and_new_topics_wait_for_it() {
     assert!(page.contains("\"founders_missing\":1"), "{page}");
     for _ in 0..20 {
         assert_eq!(
-            cluster.auto_create(&Caller::owner(), "t", &cluster.auto_create_meter()),
+            cluster.topics().auto_create(&Caller::owner(), "t", &cluster.topics().auto_create_meter()),
             node::cluster::AutoCreation::Pending
         );
         tokio::time::sleep(Duration::from_millis(50)).await;

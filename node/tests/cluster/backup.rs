@@ -25,7 +25,7 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
     assert_eq!(rooms.backups.resume(2).await.unwrap().names[&group], "t-0");
     assert!(!rooms.backups.read(&Caller::owner(), 2, group, 0).await.unwrap().is_empty());
     let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
-    rooms.cluster.control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
+    rooms.cluster.metadata().control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     while !matches!(rooms.backups.read(&Caller::owner(), 2, group, 0).await, Err(BackupError::Deleted)) {
         assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");

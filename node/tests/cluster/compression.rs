@@ -51,7 +51,7 @@ async fn the_compression_type_takes_effect_when_the_upgrade_is_finalized() {
 
     let owner = Caller::owner();
     let finalize = || FeatureChange { set: [("storage.version".to_owned(), 6)].into(), dry_run: false };
-    until("level 6", || async { rooms.cluster.change_features(&owner, finalize()).await.ok() }).await;
+    until("level 6", || async { rooms.cluster.metadata().change_features(&owner, finalize()).await.ok() }).await;
     let lz4 = Some(Codec::Lz4 as u8);
     let zstd = Some(Codec::Zstd as u8);
     for (name, codec) in [("uncompressed", None), ("producer", lz4), ("snappy", lz4), ("gzip", zstd), ("zstd", zstd)] {

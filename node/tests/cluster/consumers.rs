@@ -37,8 +37,8 @@ async fn filtered(rooms: &Rooms, stream: &StreamHandle, name: &str, subject: &st
 
 async fn redis_stream(rooms: &Rooms) -> StreamHandle {
     until("a stream", || async {
-        rooms.queues.create_stream(&Caller::owner(), "jobs").await.ok()?;
-        rooms.queues.stream("jobs").ok()?
+        rooms.queues.streams().create(&Caller::owner(), "jobs").await.ok()?;
+        rooms.queues.streams().get("jobs").ok()?
     })
     .await
 }
@@ -162,7 +162,7 @@ async fn counting_for_a_filter_wakes_no_log() {
     rooms.queues.delivery().consumers().describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
     add(rooms, &stream, "us", 2).await;
     add(rooms, &stream, "eu", 3).await;
-    let is_asleep = || rooms.cluster.groups().iter().any(|group| group.asleep);
+    let is_asleep = || rooms.cluster.replicas().groups().iter().any(|group| group.asleep);
     eventually("the stream sleeps", is_asleep).await;
 
     has(&v1, "europe", json!([0, 2, 0])).await;
@@ -214,7 +214,7 @@ async fn a_kafka_group_loses_what_retention_deletes_until_its_offsets_move() {
     assert!(!metrics().await.contains(series), "a purge is not a loss");
 
     // Retention proposes this entry.
-    let log = rooms.cluster.rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
+    let log = rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
     assert!(log.propose(vec![Payload::log_start(0, 3)]).await[0].is_ok());
     v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([1])).await;
     let health = v1.until("/v1/health", |it| column(&it["findings"], "/kind") == json!(["lost_messages"])).await;

@@ -95,7 +95,7 @@ impl Fixture {
             append(&self.all(), self.partition, &value(offset)).await;
         }
         for rooms in self.all() {
-            let raft = rooms.cluster.rafts().into_iter().find(|raft| raft.id() == self.group).unwrap();
+            let raft = rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == self.group).unwrap();
             eventually("the records are applied", || raft.partition(|log| log.next_offset()) == Some(RECORDS)).await;
             let applied = *raft.applied().borrow();
             let disk = &self.world.disks[&rooms.node_id().0];
@@ -194,7 +194,7 @@ async fn a_damaged_replica_stays_in_service_while_the_majority_needs_it() {
     append(&fixture.all(), fixture.partition, "needs both replicas").await;
     let findings = damage_findings(fixture.rooms(intact)).await;
     assert_eq!(findings.iter().map(Finding::node).collect::<Vec<_>>(), [Some(leader)]);
-    assert_eq!(fixture.rooms(leader).cluster.count_quarantined(), 0);
+    assert_eq!(fixture.rooms(leader).cluster.replicas().count_quarantined(), 0);
 
     let returned = start_uncached(&fixture.world, absent).await;
     fixture.nodes.push(returned);
@@ -236,7 +236,7 @@ async fn a_damaged_sole_replica_is_reported_and_serves_what_it_can_read() {
     append(&[rooms], fixture.partition, "later").await;
     let read = rooms.log.read(read_request(fixture.partition, RECORDS)).await.unwrap();
     assert_eq!(read.batches.len(), 1);
-    assert!(rooms.cluster.readiness().ready);
+    assert!(rooms.cluster.health().readiness().ready);
 }
 
 #[tokio::test(flavor = "multi_thread")]

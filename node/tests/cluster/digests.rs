@@ -29,7 +29,7 @@ async fn marked_cluster(world: &World) -> (Vec<Node>, GroupId) {
     let nodes = world.found().await;
     let rooms: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
     let add = TopologyCommand { vhost: MARK.to_owned(), change: TopologyChange::AddVhost };
-    rooms[0].cluster.control(Permit::node(Command::Topology(Box::new(add)))).await.unwrap();
+    rooms[0].cluster.metadata().control(Permit::node(Command::Topology(Box::new(add)))).await.unwrap();
     commit(&rooms, topic(&rooms, "t", 1, 3).await[0].topic).await;
 
     let image = rooms[0].image();
@@ -75,7 +75,7 @@ fn find_mark(disk: &SimDisk, group: GroupId) -> Option<(u64, usize)> {
 async fn compare(rooms: &Rooms, pairs: usize) {
     let until = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let compared = rooms.cluster.compare_replicas_once().await;
+        let compared = rooms.cluster.digests().compare_once().await;
         if compared == pairs {
             return;
         }
@@ -90,7 +90,7 @@ fn groups(rooms: &Rooms) -> usize {
 }
 
 fn named(rooms: &Rooms) -> Vec<(GroupId, [u32; 2])> {
-    rooms.cluster.differences().iter().map(|found| (found.group, found.nodes.map(|node| node.0))).collect()
+    rooms.cluster.digests().differences().iter().map(|found| (found.group, found.nodes.map(|node| node.0))).collect()
 }
 
 /// Restarts node 3 with another mark in its log of `group`, and checks that every node names the difference.
@@ -102,7 +102,7 @@ async fn differ(world: &World, nodes: &mut Vec<Node>, group: GroupId) {
 
     for node in nodes.iter() {
         eventually("the node names both pairs", || named(node.rooms()) == [(group, [1, 3]), (group, [2, 3])]).await;
-        assert!(node.rooms().cluster.differences().iter().all(|found| found.index >= index));
+        assert!(node.rooms().cluster.digests().differences().iter().all(|found| found.index >= index));
     }
 }
 
@@ -113,7 +113,7 @@ async fn controllers_that_differ_are_named_and_kept_until_an_operator_empties_on
     differ(&world, &mut nodes, GroupId::CONTROLLER).await;
 
     let admin = nodes[0].addresses().admin;
-    let index = nodes[0].rooms().cluster.differences()[0].index;
+    let index = nodes[0].rooms().cluster.digests().differences()[0].index;
     let cluster: Value = serde_json::from_str(&fetch(admin, "/v1/cluster").await.2).unwrap();
     let group = GroupId::CONTROLLER.0;
     assert_eq!(
@@ -157,9 +157,9 @@ async fn shards_that_differ_are_named_and_kept() {
     let odd = nodes[2].rooms();
     ready(odd).await;
     let (_, index) = odd.image().shard_of("g").unwrap();
-    assert_eq!(odd.cluster.differences()[0].name, format!("__consumer_offsets-{index}"));
+    assert_eq!(odd.cluster.digests().differences()[0].name, format!("__consumer_offsets-{index}"));
 
-    let replica = odd.cluster.rafts().into_iter().find(|raft| raft.id() == shard).unwrap();
+    let replica = odd.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == shard).unwrap();
     let offset = replica.coordinator(|shard| shard.group("g").unwrap().offsets.values().next().cloned());
     assert_eq!(offset.flatten().unwrap().metadata, "marked-1", "node 3 keeps what it has");
 }
@@ -187,7 +187,7 @@ async fn a_controller_with_entries_that_its_leader_lacks_is_named() {
     let _odd = world.start(odd).await;
     let rooms = nodes[0].rooms();
     eventually("the fork is named", || !named(rooms).is_empty()).await;
-    let found = &rooms.cluster.differences()[0];
+    let found = &rooms.cluster.digests().differences()[0];
     assert!(found.group == group && found.nodes.contains(&NodeId(odd)) && found.index < last + 100, "{found:?}");
 }
 
@@ -204,7 +204,7 @@ async fn equal_replicas_are_not_named_before_during_or_after_an_upgrade() {
     nodes.push(world.start(3).await);
     compare(nodes[0].rooms(), 3 * groups).await;
 
-    nodes[0].rooms().cluster.clone().begin_storage(Formats::OURS.storage).await;
+    nodes[0].rooms().cluster.metadata().clone().begin_storage(Formats::OURS.storage).await;
     for node in &nodes {
         compare(node.rooms(), 3 * groups).await;
         assert_eq!(named(node.rooms()), []);

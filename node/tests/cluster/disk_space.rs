@@ -61,7 +61,10 @@ async fn a_copy_waits_for_space_can_be_cancelled_and_continues_when_space_is_fre
     let fourth = join_fourth(&world, &nodes).await;
     operating(&rooms.cluster).steer(id, OperationState::Cancelled).await.unwrap();
     eventually("the move is reverted", || !rooms.image().is_used(NodeId(4))).await;
-    eventually("the replica is dropped", || fourth.rooms().cluster.rafts().iter().all(|raft| raft.id() != group)).await;
+    eventually("the replica is dropped", || {
+        fourth.rooms().cluster.replicas().rafts().iter().all(|raft| raft.id() != group)
+    })
+    .await;
 
     let id = move_unchecked(rooms).await;
     eventually("the next move waits too", || waits(id)).await;

@@ -46,10 +46,11 @@ async fn a_forked_majority_is_named_on_both_sides_and_the_newer_folder_keeps_its
 
     for _restart in 0..2 {
         let newer = world.start(3).await;
-        eventually("the newer node names both", || newer.rooms().cluster.forks().len() == 2).await;
-        let reason = newer.rooms().cluster.readiness().reason;
+        eventually("the newer node names both", || newer.rooms().cluster.health().forks().len() == 2).await;
+        let reason = newer.rooms().cluster.health().readiness().reason;
         assert!(reason.contains("forked: node 1 runs on an old copy") && reason.contains("node 2 runs"), "{reason}");
-        eventually("the others name it", || older.iter().all(|node| node.rooms().cluster.forks().len() == 1)).await;
+        eventually("the others name it", || older.iter().all(|node| node.rooms().cluster.health().forks().len() == 1))
+            .await;
 
         append(&rooms(&older), partition, "the majority goes on").await;
         newer.stop().await;
@@ -59,6 +60,6 @@ async fn a_forked_majority_is_named_on_both_sides_and_the_newer_folder_keeps_its
     world.disks[&3].wipe();
     let refilled = world.start(3).await;
     ready(refilled.rooms()).await;
-    eventually("the fork is gone", || older.iter().all(|node| node.rooms().cluster.forks().is_empty())).await;
+    eventually("the fork is gone", || older.iter().all(|node| node.rooms().cluster.health().forks().is_empty())).await;
     assert_eq!(read_all(&rooms(&older), partition).await[0].1, "forked");
 }

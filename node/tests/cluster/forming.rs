@@ -125,8 +125,13 @@ async fn a_later_node_joins_and_hosts_new_topics() {
     nodes.push(fourth);
     let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
     eventually("the controller has taken it in as a learner", || {
-        let controller =
-            brokers[3].cluster.groups().into_iter().find(|group| group.group == GroupId::CONTROLLER).unwrap();
+        let controller = brokers[3]
+            .cluster
+            .replicas()
+            .groups()
+            .into_iter()
+            .find(|group| group.group == GroupId::CONTROLLER)
+            .unwrap();
         controller.voters.len() == 3 && controller.learners == [NodeId(4)]
     })
     .await;
@@ -180,7 +185,13 @@ async fn one_node_grows_to_three_controller_voters_and_replicas_of_shards() {
         ready(node.rooms()).await;
     }
     eventually("three voters", || {
-        first.rooms().cluster.groups().iter().any(|group| group.group == GroupId::CONTROLLER && group.voters.len() == 3)
+        first
+            .rooms()
+            .cluster
+            .replicas()
+            .groups()
+            .iter()
+            .any(|group| group.group == GroupId::CONTROLLER && group.voters.len() == 3)
     })
     .await;
     eventually("each shard is on all three", || {
@@ -221,7 +232,7 @@ async fn a_node_that_lost_its_disk_gets_new_replicas_of_all_it_had() {
     let placed = |rooms: &node::rooms::Rooms| rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].clone();
     eventually("the change is finished", || brokers.iter().all(|rooms| !placed(rooms).is_changing)).await;
     let group = placed(brokers[0]).group;
-    let mut members: Vec<_> = brokers.iter().flat_map(|rooms| rooms.cluster.rafts()).collect();
+    let mut members: Vec<_> = brokers.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()).collect();
     members.retain(|raft| raft.replica().node().0 == 3);
     assert_eq!(members.len(), 2, "the controller's and the partition's");
     assert!(members.iter().all(|raft| raft.replica().revision() == 2));
@@ -244,9 +255,9 @@ async fn a_wiped_node_that_held_the_only_copy_starts_no_raft_and_says_so() {
     let wiped = world.start(3).await;
     let refused = || matches!(&*wiped.rooms().membership().borrow(), Membership::Refused(words) if words.contains("has no majority"));
     eventually("it is refused", refused).await;
-    assert!(!wiped.rooms().cluster.readiness().ready);
-    assert!(wiped.rooms().cluster.readiness().reason.contains("of topic 'single'"));
-    assert!(wiped.rooms().cluster.groups().is_empty());
+    assert!(!wiped.rooms().cluster.health().readiness().ready);
+    assert!(wiped.rooms().cluster.health().readiness().reason.contains("of topic 'single'"));
+    assert!(wiped.rooms().cluster.replicas().groups().is_empty());
     wiped.stop().await;
     for node in nodes {
         node.stop().await;
@@ -281,8 +292,8 @@ async fn a_node_without_the_secret_is_not_taken_in() {
         ready(node.rooms()).await;
     }
     let stranger = world.start_with(with_secret(3, "something else")).await.unwrap();
-    eventually("it says why", || stranger.rooms().cluster.readiness().reason.contains("cluster.secret")).await;
-    assert!(nodes.iter().all(|node| node.rooms().cluster.nodes().len() == 2));
+    eventually("it says why", || stranger.rooms().cluster.health().readiness().reason.contains("cluster.secret")).await;
+    assert!(nodes.iter().all(|node| node.rooms().cluster.nodes().list().len() == 2));
     stranger.stop().await;
     let third = world.start_with(with_secret(3, "what all of us know")).await.unwrap();
     ready(third.rooms()).await;

@@ -89,10 +89,10 @@ async fn a_node_that_is_out_of_service_loses_its_exclusive_queues_and_leaves_the
     let (partition, healthy, followers) = start(&world).await;
     let failing = followers[0].rooms();
     for (rooms, name) in [(failing, "orphaned"), (healthy.rooms(), "kept")] {
-        let spec = QueueSpec { exclusive: Some(rooms.queues.owner(1)), ..QueueSpec::default() };
-        rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap();
+        let spec = QueueSpec { exclusive: Some(rooms.queues.topology().owner(1)), ..QueueSpec::default() };
+        rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap();
     }
-    let exists = |name: &str| healthy.rooms().queues.queue(DEFAULT_VHOST, name).is_some();
+    let exists = |name: &str| healthy.rooms().queues.topology().queue(DEFAULT_VHOST, name).is_some();
     assert!(exists("orphaned"));
     assert_eq!(listed_brokers(&healthy).await, [1, 2, 3]);
 

@@ -24,14 +24,14 @@ async fn a_slow_disk_takes_a_replica_out_of_sync_and_a_quick_one_brings_it_back(
     let group = brokers[0].image().topic_by_id(partition.topic).unwrap().partitions[0].group;
     let leader = brokers[0].leader(group).node.unwrap();
     let slow = (1..=3).map(NodeId).find(|node| *node != leader && brokers[0].controller() != Some(*node)).unwrap();
-    let under = || brokers.iter().map(|rooms| rooms.cluster.count_under_replicated()).sum::<i64>();
+    let under = || brokers.iter().map(|rooms| rooms.cluster.replicas().count_under_replicated()).sum::<i64>();
     eventually("all are in sync", || under() == 0).await;
 
     world.disks[&slow.0].set_fsync(Duration::from_secs(4), Duration::from_secs(4));
     append(&brokers, partition, "two of three have it").await;
     let behind = |expected: &[NodeId]| {
         let expected: BTreeSet<NodeId> = expected.iter().copied().collect();
-        brokers.iter().all(|rooms| rooms.cluster.behind(group) == expected)
+        brokers.iter().all(|rooms| rooms.cluster.replicas().behind(group) == expected)
     };
     eventually("everybody knows who is behind", || behind(&[slow])).await;
     eventually("it beats all the while", || brokers.iter().all(|rooms| rooms.is_alive(slow))).await;

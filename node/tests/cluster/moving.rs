@@ -26,7 +26,8 @@ async fn ask(rooms: &Rooms, partition: PartitionRef, to: Wanted) -> Result<(), C
     let topic = rooms.image().topic_by_id(partition.topic).unwrap().name.clone();
     let changes = vec![ReplicaChange { topic, index: partition.index, revision: None, to }];
     let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
-    let reply = rooms.cluster.control(Permit::node(Command::Place { terms: Terms::default(), what })).await.unwrap();
+    let reply =
+        rooms.cluster.metadata().control(Permit::node(Command::Place { terms: Terms::default(), what })).await.unwrap();
     let Outcome::Each(mut results) = reply.outcome else { panic!("{reply:?}") };
     results.remove(0).map_err(|refusal| refusal.code)
 }
@@ -73,7 +74,7 @@ async fn a_partition_moves_grows_and_shrinks_with_all_it_holds() {
         assert_eq!(nodes_of(brokers[0], partition), to, "from {first:?}");
         eventually("only those run it, and they agree", || {
             let rafts: Vec<_> =
-                brokers.iter().flat_map(|b| b.cluster.rafts()).filter(|raft| raft.id() == group).collect();
+                brokers.iter().flat_map(|b| b.cluster.replicas().rafts()).filter(|raft| raft.id() == group).collect();
             rafts.len() == replicas && rafts.iter().all(|raft| raft.status_now().voters.len() == replicas)
         })
         .await;
@@ -100,9 +101,9 @@ async fn a_new_replica_is_in_sync_as_soon_as_its_change_is_finished() {
 
     world.disks[&new].set_fsync(Duration::from_secs(2), Duration::from_secs(2));
     ask(leader, partition, on(&[old, new])).await.unwrap();
-    let is_behind = || leader.cluster.behind(group).contains(&NodeId(new));
+    let is_behind = || leader.cluster.replicas().behind(group).contains(&NodeId(new));
     eventually("the learner is out of sync", || {
-        leader.cluster.update_in_sync();
+        leader.cluster.replicas().update_in_sync();
         is_behind()
     })
     .await;
@@ -133,7 +134,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     asked.unwrap();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(nodes_of(all[0], partition), [1, 2, 5, 3]);
-    assert_eq!(all[0].cluster.reassignments().await[0].to, [1, 2, 5].map(NodeId), "operators see the change");
+    assert_eq!(all[0].cluster.planner().reassignments().await[0].to, [1, 2, 5].map(NodeId), "operators see the change");
     append(&all, partition, "meanwhile").await;
     ask(all[0], partition, Wanted::Before).await.unwrap();
     finished(&all, partition).await;
@@ -148,7 +149,7 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     let fifth = world.start(5).await;
     ready(fifth.rooms()).await;
     eventually("the rest is swept up", || world.disks[&5].durable_last(group).is_none()).await;
-    assert!(fifth.rooms().cluster.rafts().iter().all(|raft| raft.id() != group));
+    assert!(fifth.rooms().cluster.replicas().rafts().iter().all(|raft| raft.id() != group));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -176,9 +177,9 @@ async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
     let group = placed(all[0], deleted).group;
     ask(all[0], deleted, on(&[4])).await.unwrap();
     let delete = model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("moved".into())] };
-    all[0].cluster.control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
+    all[0].cluster.metadata().control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     eventually("nobody has it any more", || {
-        everybody.iter().all(|rooms| rooms.cluster.rafts().iter().all(|raft| raft.id() != group))
+        everybody.iter().all(|rooms| rooms.cluster.replicas().rafts().iter().all(|raft| raft.id() != group))
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())
     })
     .await;

@@ -71,7 +71,7 @@ pub async fn move_unchecked(rooms: &Rooms) -> u64 {
     let to = vec![from[0], from[1], NodeId(4)];
     let moves = vec![Move { topic: "t".to_owned(), index: PartitionIndex(0), from, to, bytes: 0 }];
     let start = Operate::Start { token: rooms.image().version, kind: OperationKind::Move, moves, total: 0 };
-    let reply = rooms.cluster.control(Permit::node(Command::Operate(start))).await.unwrap();
+    let reply = rooms.cluster.metadata().control(Permit::node(Command::Operate(start))).await.unwrap();
     let Outcome::Operation(Ok(id)) = reply.outcome else { panic!("{reply:?}") };
     id
 }
@@ -100,7 +100,7 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
     ready(nodes[3].rooms()).await;
     let rooms = nodes[0].rooms();
     eventually("node 4 lives", || rooms.is_alive(NodeId(4))).await;
-    let plan = rooms.cluster.plan_rebalance(false).await;
+    let plan = rooms.cluster.planner().plan_rebalance(false).await;
     assert!(!plan.moves.is_empty() && plan.stays.is_empty(), "{plan:?}");
     let id = operating(&rooms.cluster).rebalance(false).await.unwrap().unwrap();
     assert!(matches!(operating(&rooms.cluster).rebalance(false).await, Err(NotBegun::Refused(_))), "one at a time");
@@ -118,7 +118,7 @@ async fn a_new_node_is_filled_while_the_controller_moves_and_nothing_is_lost() {
         let values: Vec<String> = read_all(&brokers, *partition).await.into_iter().map(|(_, value)| value).collect();
         assert_eq!(values, ["kept", "new"]);
     }
-    assert_eq!(model::balance::plan(&rooms.cluster.fleet().await).moves, [], "all is level");
+    assert_eq!(model::balance::plan(&rooms.cluster.planner().fleet().await).moves, [], "all is level");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -132,7 +132,7 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     }
     let rooms = brokers[0];
     let leads = |node: u32| {
-        let report = rooms.cluster.nodes().into_iter().find(|report| report.id.0 == node).unwrap();
+        let report = rooms.cluster.nodes().list().into_iter().find(|report| report.id.0 == node).unwrap();
         report.leads + usize::from(report.controller)
     };
     let id = drained(rooms, 2).await;
@@ -149,7 +149,7 @@ async fn a_drained_node_leads_nothing_until_it_is_restored() {
     nodes.pop().unwrap().kill().await;
     let rooms = nodes[0].rooms();
     eventually("node 3 is dead", || !rooms.is_alive(NodeId(3))).await;
-    let refused = rooms.cluster.plan_drain(NodeId(2), false).await;
+    let refused = rooms.cluster.operations().plan_drain(NodeId(2), false).await;
     let Err(NotBegun::Quorum(risks)) = refused else { panic!("{refused:?}") };
     let at_risk: BTreeSet<&str> = risks.iter().map(|risk| risk.topic.as_str()).collect();
     assert_eq!((risks.len(), at_risk.into_iter().collect::<Vec<_>>()), (10, vec!["__cluster_metadata", "t"]));
@@ -169,7 +169,7 @@ async fn a_node_is_emptied_if_its_replicas_have_another_place() {
     finished(rooms, id).await;
     assert_eq!((replicas(rooms, 2), rooms.image().duty(NodeId(2))), (0, Some(Duty::Leaving)));
     eventually("another votes in its place", || {
-        let voters = rooms.cluster.rafts()[0].status_now().voters;
+        let voters = rooms.cluster.replicas().rafts()[0].status_now().voters;
         voters.len() == 3 && voters.iter().all(|voter| voter.node() != NodeId(2))
     })
     .await;
@@ -236,7 +236,7 @@ async fn a_transfer_waits_for_the_first_leader_of_a_new_partition() {
     let new = NewTopic { partitions: 1, replication: 3, ..NewTopic::named("t", random_topic_id()) };
     let partition = PartitionRef { topic: new.id, index: PartitionIndex(0) };
     let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
-    rooms.cluster.control(Permit::node(Command::CreateTopics(create))).await.unwrap();
+    rooms.cluster.metadata().control(Permit::node(Command::CreateTopics(create))).await.unwrap();
 
     let deadline = tokio::time::Instant::now() + crate::cluster::world::WAIT_TIMEOUT;
     let led = operating(&rooms.cluster).transfer_waiting(partition, None, deadline).await;
@@ -301,7 +301,7 @@ async fn a_decommissioned_node_is_removed_when_it_is_dead_and_only_an_empty_fold
     let gone = |rooms: &Rooms| !rooms.image().nodes.contains_key(&NodeId(4));
     eventually("all have forgotten it", || nodes.iter().all(|node| gone(node.rooms()))).await;
     let member = |rooms: &Rooms| {
-        let status = rooms.cluster.rafts()[0].status_now();
+        let status = rooms.cluster.replicas().rafts()[0].status_now();
         status.voters.iter().chain(&status.learners).any(|replica| replica.node() == NodeId(4))
     };
     eventually("the controller's group has, too", || !member(&rooms)).await;
@@ -332,7 +332,7 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
     let (preferred, rooms) = (NodeId(placed[0]), brokers[placed[1] as usize - 1]);
     // On a busy machine a handover can fail, so both are repeated.
     let there_and_back = async {
-        while rooms.cluster.plan_rebalance(true).await.before[&rooms.node_id()].leaders == 0 {
+        while rooms.cluster.planner().plan_rebalance(true).await.before[&rooms.node_id()].leaders == 0 {
             drop(operating(&rooms.cluster).transfer(partition, Some(rooms.node_id())).await);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -351,8 +351,8 @@ async fn a_rebalance_counts_real_leaders_and_gives_leaderships_back() {
 
 /// Declares an exclusive queue on the node of `rooms`, and returns the name of its topic.
 async fn reply_queue(rooms: &Rooms) -> String {
-    let spec = QueueSpec { exclusive: Some(rooms.queues.owner(1)), ..QueueSpec::default() };
-    let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "reply", spec).await.unwrap();
+    let spec = QueueSpec { exclusive: Some(rooms.queues.topology().owner(1)), ..QueueSpec::default() };
+    let queue = rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, "reply", spec).await.unwrap();
     rooms.image().topic_by_id(queue.topic).unwrap().name.clone()
 }
 
@@ -364,7 +364,7 @@ async fn an_exclusive_queue_stays_with_its_connection_through_a_drain_and_a_reba
     topic(&brokers, "t", 3, 3).await;
     let reply = reply_queue(brokers[1]).await;
     let rooms = brokers[0];
-    assert!(rooms.cluster.plan_rebalance(false).await.moves.iter().all(|one| one.topic != reply));
+    assert!(rooms.cluster.planner().plan_rebalance(false).await.moves.iter().all(|one| one.topic != reply));
 
     finished(rooms, drained(rooms, 2).await).await;
     assert_eq!((rooms.image().duty(NodeId(2)), nodes_of(rooms, &reply, 0)), (Some(Duty::Drained), vec![2]));

@@ -207,6 +207,6 @@ async fn any_bytes_close_the_connection_and_the_node_lives() {
     append(&[node.rooms()], partition, "still here").await;
     assert_eq!(read_all(&[node.rooms()], partition).await.len(), 1);
     drop(silent);
-    eventually("it is still ready", || node.rooms().cluster.readiness().ready).await;
+    eventually("it is still ready", || node.rooms().cluster.health().readiness().ready).await;
     node.stop().await;
 }

@@ -30,8 +30,9 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
         }
         let group = brokers[0].image().topic_by_id(partition.topic).unwrap().partitions[0].group;
         let leader = brokers[0].leader(group).node.unwrap();
-        let applied =
-            |at: usize| brokers[at].cluster.groups().iter().find(|report| report.group == group).unwrap().applied;
+        let applied = |at: usize| {
+            brokers[at].cluster.replicas().groups().iter().find(|report| report.group == group).unwrap().applied
+        };
         eventually("the same on all", || applied(0) == applied(1) && applied(1) == applied(2)).await;
         (partition, group, if leader.0 == 3 { 2 } else { 3 })
     };
@@ -47,10 +48,13 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
     for _restart in 0..2 {
         let node = world.start(odd).await;
         let rooms = node.rooms();
-        eventually("it says what is wrong", || rooms.cluster.readiness().reason.contains("odd-0: quarantined")).await;
-        assert!(rooms.cluster.readiness().reason.contains("keep their nodes running"));
-        eventually("it is counted", || rooms.cluster.count_quarantined() == 1).await;
-        let reports = rooms.cluster.groups();
+        eventually("it says what is wrong", || {
+            rooms.cluster.health().readiness().reason.contains("odd-0: quarantined")
+        })
+        .await;
+        assert!(rooms.cluster.health().readiness().reason.contains("keep their nodes running"));
+        eventually("it is counted", || rooms.cluster.replicas().count_quarantined() == 1).await;
+        let reports = rooms.cluster.replicas().groups();
         assert!(reports.iter().any(|report| report.group == group && report.role == "quarantined"), "{reports:?}");
         node.stop().await;
     }
@@ -60,8 +64,8 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
     append(&others, partition, "the others go on").await;
     assert_eq!(read_all(&others, partition).await.len(), 7);
     ready(odd.rooms()).await;
-    eventually("none is left", || odd.rooms().cluster.count_quarantined() == 0).await;
-    let raft = odd.rooms().cluster.rafts().into_iter().find(|raft| raft.id() == group).unwrap();
+    eventually("none is left", || odd.rooms().cluster.replicas().count_quarantined() == 0).await;
+    let raft = odd.rooms().cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
     assert_eq!(raft.replica().revision(), 2);
     eventually("it votes again", || raft.status_now().voters.contains(&raft.replica())).await;
 }

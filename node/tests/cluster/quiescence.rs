@@ -8,7 +8,7 @@ use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
 
 /// The number of quiescent partitions on these nodes: (by the group reports, by the metric).
 fn asleep(nodes: &[Node]) -> (usize, usize) {
-    let of = |node: &Node| node.rooms().cluster.groups().iter().filter(|group| group.asleep).count();
+    let of = |node: &Node| node.rooms().cluster.replicas().groups().iter().filter(|group| group.asleep).count();
     let text = |node: &Node| node.rooms().metrics().encode();
     let counted = |node: &Node| {
         let value = text(node).lines().find_map(|line| line.strip_prefix("flotilla_quiescent_groups ")?.parse().ok());

@@ -41,7 +41,7 @@ const RECOVER: &str = "POST /v1/cluster/recover";
 const TRANSACTION: &str = "till";
 
 fn replica(rooms: &Rooms, group: GroupId) -> Option<raft::Group> {
-    rooms.cluster.rafts().into_iter().find(|raft| raft.id() == group)
+    rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group)
 }
 
 /// The index and the placement of the shard that coordinates a group or a transactional id.
@@ -176,7 +176,11 @@ async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
     assert_eq!(column(&plan["logs"], "/topic"), json!(["forced", "intact"]));
     assert_eq!(column(&plan["logs"], "/may_have_lost_writes"), json!([true, false]));
     assert_eq!(plan["logs"][0]["source"], 3);
-    assert!(scene.all(|rooms| rooms.image().nodes.len() == 5 && rooms.cluster.rafts()[0].id() == GroupId::CONTROLLER));
+    assert!(
+        scene
+            .all(|rooms| rooms.image().nodes.len() == 5
+                && rooms.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
+    );
 
     let report = scene.recover(1, json!({ "lost": [4, 5] })).await;
     assert_eq!(column(&report["logs"], "/outcome"), json!(["forced", "intact"]));
@@ -291,7 +295,7 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
     scene.kill(&[1]).await;
     scene.start(1).await;
     let frozen = scene.nodes[&1].rooms();
-    let says_so = || frozen.cluster.readiness().reason.contains("repeat `flotilla cluster recover`");
+    let says_so = || frozen.cluster.health().readiness().reason.contains("repeat `flotilla cluster recover`");
     eventually("the node reports the interrupted recovery", says_so).await;
     let is_reported = async || scene.v1(1).await.get("/v1/health").await.to_string().contains("recovery_unfinished");
     assert!(is_reported().await);
@@ -316,7 +320,11 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
     let survivor = *scene.nodes.keys().next().unwrap();
     let v1 = scene.v1(survivor).await;
     v1.refuses(409, RECOVER, &json!({ "lost": lost }), "a replica of jobs-0: add --allow-empty").await;
-    assert!(scene.all(|rooms| rooms.image().nodes.len() == 4 && rooms.cluster.rafts()[0].id() == GroupId::CONTROLLER));
+    assert!(
+        scene
+            .all(|rooms| rooms.image().nodes.len() == 4
+                && rooms.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
+    );
 
     let report = scene.recover(survivor, json!({ "lost": lost, "allow_empty": true })).await;
     assert_eq!((&report["logs"][0]["queue"], &report["logs"][0]["outcome"]), (&json!("jobs"), &json!("empty")));
@@ -447,7 +455,8 @@ async fn an_offset_beyond_the_end_is_moved_back_and_a_forgotten_transaction_is_a
     Member::new(client, "g", "orders").await.unwrap().heartbeat().await.unwrap();
     let has_member = |shard: &CoordinatorMachine| shard.group("g").is_some_and(|group| group.kind.state() != "Empty");
     let survivor = scene.nodes[&1].rooms().clone();
-    let knows_member = || survivor.cluster.rafts().iter().any(|raft| raft.coordinator(has_member) == Some(true));
+    let knows_member =
+        || survivor.cluster.replicas().rafts().iter().any(|raft| raft.coordinator(has_member) == Some(true));
     eventually("the survivor knows the group's member", knows_member).await;
 
     let mut end = None;
@@ -528,10 +537,10 @@ async fn an_administrator_recovers_a_secure_cluster_through_a_frozen_and_restart
         let tags = Some([role.tag().to_owned()].into());
         let password = Some(passwords::keys_of("pencil").await.unwrap());
         let user = UserChange { name: name.to_owned(), tags, password, ..UserChange::default() };
-        cluster.secure_one(&owner, SecurityChange::PutUser(user)).await.unwrap();
+        cluster.security().secure_one(&owner, SecurityChange::PutUser(user)).await.unwrap();
     }
-    cluster.make_authority(&owner).await.unwrap();
-    cluster.secure_one(&owner, SecurityChange::RequireLogin(true)).await.unwrap();
+    cluster.security().make_authority(&owner).await.unwrap();
+    cluster.security().secure_one(&owner, SecurityChange::RequireLogin(true)).await.unwrap();
     scene.kill(&[2, 3]).await;
     cluster.ask(NodeId(1), TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze }).await.unwrap();
     drop(cluster);

@@ -167,11 +167,15 @@ async fn topics_go_and_come_again() {
     append(&brokers, first[0], "old").await;
     let delete =
         model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("again".to_owned())] };
-    let reply =
-        brokers[1].cluster.control(Permit::node(model::controller::Command::DeleteTopics(delete))).await.unwrap();
+    let reply = brokers[1]
+        .cluster
+        .metadata()
+        .control(Permit::node(model::controller::Command::DeleteTopics(delete)))
+        .await
+        .unwrap();
     assert!(matches!(reply.outcome, Outcome::Deleted(results) if results[0].is_ok()));
     for rooms in &brokers {
-        eventually("its replicas are gone", || rooms.cluster.groups().len() == 1).await;
+        eventually("its replicas are gone", || rooms.cluster.replicas().groups().len() == 1).await;
     }
     assert!(matches!(
         brokers[0].log.append(request(first[0], vec![batch(&["x"])])).await,

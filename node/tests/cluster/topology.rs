@@ -17,16 +17,16 @@ fn binding(source: &str, key: &str, queue: &str) -> Binding {
 }
 
 async fn declare(rooms: &Rooms, name: &str, spec: QueueSpec) -> Arc<Queue> {
-    rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap()
+    rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap()
 }
 
 fn exclusive(rooms: &Rooms) -> QueueSpec {
-    QueueSpec { exclusive: Some(rooms.queues.owner(1)), ..QueueSpec::default() }
+    QueueSpec { exclusive: Some(rooms.queues.topology().owner(1)), ..QueueSpec::default() }
 }
 
 fn route(rooms: &Rooms, exchange: &str, key: &str) -> Vec<String> {
     let message = Routed { keys: &[key], headers: &Args::new(), waits: false };
-    let route = rooms.queues.route(DEFAULT_VHOST, exchange, &message).unwrap();
+    let route = rooms.queues.topology().route(DEFAULT_VHOST, exchange, &message).unwrap();
     route.queues.iter().map(|queue| queue.name.clone()).collect()
 }
 
@@ -36,9 +36,14 @@ async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
     let nodes = world.found().await;
     let brokers: Vec<&Rooms> = nodes.iter().map(node::Node::rooms).collect();
     let spec = ExchangeSpec::parse("topic", &Args::new()).unwrap();
-    brokers[0].queues.declare_exchange(&Caller::owner(), DEFAULT_VHOST, "events", spec).await.unwrap();
+    brokers[0].queues.topology().declare_exchange(&Caller::owner(), DEFAULT_VHOST, "events", spec).await.unwrap();
     let queue = declare(brokers[1], "orders", QueueSpec::default()).await;
-    brokers[2].queues.bind(&Caller::owner(), DEFAULT_VHOST, binding("events", "order.#", "orders")).await.unwrap();
+    brokers[2]
+        .queues
+        .topology()
+        .bind(&Caller::owner(), DEFAULT_VHOST, binding("events", "order.#", "orders"))
+        .await
+        .unwrap();
     assert_eq!(route(brokers[2], "events", "order.made"), ["orders"], "known where it was declared");
     for rooms in &brokers {
         assert_eq!(route(rooms, "events", "order.made"), ["orders"], "known everywhere when it is answered");
@@ -47,10 +52,10 @@ async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
     let partition = PartitionRef { topic: queue.topic, index: model::PartitionIndex(0) };
     assert_eq!(append(&brokers, partition, "one").await.base_offset, 0);
     assert_eq!(read_all(&brokers, partition).await, [(0, "one".to_owned())], "a queue is a topic");
-    brokers[1].queues.delete_queue(&Caller::owner(), DEFAULT_VHOST, "orders").await.unwrap();
+    brokers[1].queues.topology().delete_queue(&Caller::owner(), DEFAULT_VHOST, "orders").await.unwrap();
     assert!(brokers[1].image().topic("orders").is_none());
     assert!(route(brokers[1], "events", "order.made").is_empty());
-    let none = brokers[0].queues.delete_queue(&Caller::owner(), DEFAULT_VHOST, "orders").await;
+    let none = brokers[0].queues.topology().delete_queue(&Caller::owner(), DEFAULT_VHOST, "orders").await;
     assert!(matches!(none, Err(TopologyFailure::Refused(TopologyError::NotFound { .. }))), "{none:?}");
     for node in nodes {
         node.stop().await;
@@ -66,11 +71,11 @@ async fn a_queue_of_an_older_incarnation_is_not_the_present_one() {
     topic(&[rooms], "log", 1, 1).await;
     let log = declare(rooms, "log", QueueSpec::default()).await;
     let first = declare(rooms, "q", QueueSpec::default()).await;
-    rooms.queues.delete_this_queue(&Permit::node(first.clone())).await.unwrap();
+    rooms.queues.topology().delete_this_queue(&Permit::node(first.clone())).await.unwrap();
     let second = declare(rooms, "q", QueueSpec::default()).await;
-    rooms.queues.delete_this_queue(&Permit::node(first.clone())).await.unwrap();
-    assert_eq!(rooms.queues.queue(DEFAULT_VHOST, "q"), Some(second));
-    rooms.queues.delete_this_queue(&Permit::node(log.clone())).await.unwrap();
+    rooms.queues.topology().delete_this_queue(&Permit::node(first.clone())).await.unwrap();
+    assert_eq!(rooms.queues.topology().queue(DEFAULT_VHOST, "q"), Some(second));
+    rooms.queues.topology().delete_this_queue(&Permit::node(log.clone())).await.unwrap();
     assert!(rooms.image().topic("log").is_some(), "the topic was there before the queue");
     let named = declare(rooms, "", exclusive(rooms)).await;
     assert!(named.name.starts_with("amq.gen-"), "{named:?}");
@@ -88,7 +93,15 @@ async fn exclusive_queues_do_not_outlive_the_process_of_their_connection() {
     declare(nodes[0].rooms(), "shared", QueueSpec::default()).await;
     // A replica that lags for a moment is a risk too.
     let only_shared = async {
-        while nodes[0].rooms().cluster.stop_risks(model::NodeId(1)).await.iter().any(|risk| risk.topic != "shared") {
+        while nodes[0]
+            .rooms()
+            .cluster
+            .planner()
+            .stop_risks(model::NodeId(1))
+            .await
+            .iter()
+            .any(|risk| risk.topic != "shared")
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

@@ -151,9 +151,9 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 
 pub async fn ready(rooms: &Rooms) {
     let until = Instant::now() + WAIT_TIMEOUT;
-    let lagging = || rooms.cluster.first_lagging(model::GroupId::CONTROLLER);
-    while !rooms.cluster.readiness().ready || lagging().is_some() {
-        let why = (rooms.cluster.readiness().reason, lagging());
+    let lagging = || rooms.cluster.health().first_lagging(model::GroupId::CONTROLLER);
+    while !rooms.cluster.health().readiness().ready || lagging().is_some() {
+        let why = (rooms.cluster.health().readiness().reason, lagging());
         assert!(Instant::now() < until, "node {} is not ready: {why:?}", rooms.node_id());
         sleep(Duration::from_millis(20)).await;
     }
@@ -168,7 +168,7 @@ pub async fn topic(brokers: &[&Rooms], name: &str, partitions: i32, replication:
 pub async fn topic_as(brokers: &[&Rooms], new: NewTopic) -> Vec<PartitionRef> {
     let partitions = new.partitions;
     let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
-    let reply = brokers[0].cluster.control(Permit::node(Command::CreateTopics(create))).await.unwrap();
+    let reply = brokers[0].cluster.metadata().control(Permit::node(Command::CreateTopics(create))).await.unwrap();
     let Outcome::Created(created) = reply.outcome else { panic!("{reply:?}") };
     let topic = created[0].as_ref().unwrap().id;
     for rooms in brokers {

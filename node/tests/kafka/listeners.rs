@@ -153,7 +153,7 @@ async fn an_extra_listener_requires_the_login_and_closes_with_its_node() {
 
 #[tokio::test]
 async fn a_restart_without_the_listener_withdraws_its_address() {
-    let told = |node: &Node| node.rooms().cluster.nodes().pop().map(|report| report.addresses.kafka_extra.len());
+    let told = |node: &Node| node.rooms().cluster.nodes().list().pop().map(|report| report.addresses.kafka_extra.len());
     let node = start_with_extras(outer(1, free_address()), |_| {}).await;
     until("the registration", || async { told(&node).filter(|count| *count == 1) }).await;
 

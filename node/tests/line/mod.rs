@@ -26,7 +26,7 @@ async fn start() -> Vec<Node> {
 /// Returns what `begin` does, once that has made a worker wait for the cursor `crew`.
 async fn waiting<T>(node: &Node, name: &str, begin: impl FnOnce() -> T) -> T {
     let queues = &node.rooms().queues;
-    let cursor = until("the stream", async || queues.stream(name).ok().flatten()).await.cursor("crew");
+    let cursor = until("the stream", async || queues.streams().get(name).ok().flatten()).await.cursor("crew");
     let worker = begin();
     until("a waiting worker", async || (queues.delivery().waiting_for(&cursor) == 1).then_some(())).await;
     worker
@@ -85,7 +85,7 @@ async fn blocked_readers_line_up_at_a_new_leader() {
     let mut nodes = start().await;
     run(&nodes[0], "XGROUP CREATE jobs crew 0 MKSTREAM");
     let rooms = nodes[0].rooms();
-    let log = until("the stream", async || rooms.queues.stream("jobs").ok().flatten()).await.group();
+    let log = until("the stream", async || rooms.queues.streams().get("jobs").ok().flatten()).await.group();
     let leader = until("a leader", async || rooms.leader(log).node).await;
     let leader = nodes.remove(nodes.iter().position(|node| node.id.unsigned_abs() == leader.0).unwrap());
 

@@ -39,7 +39,7 @@ async fn a_stream_expires_by_its_last_renewal_and_a_new_leader_counts_on() {
     sleep_until(renewed + LED).await;
     let place = nodes.iter().position(|node| node.id == leader).expect("the leader");
     nodes.remove(place).running.kill().await;
-    until("the deletion", || async { matches!(rooms.queues.stream("chat"), Ok(None)).then_some(()) }).await;
+    until("the deletion", || async { matches!(rooms.queues.streams().get("chat"), Ok(None)).then_some(()) }).await;
     assert!((TTL..TTL + LED).contains(&renewed.elapsed()), "{:?}", renewed.elapsed());
     assert_eq!(streams.stream_lifetime(&described).await, Err(StreamError::Deleted));
 }

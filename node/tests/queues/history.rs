@@ -35,7 +35,7 @@ async fn purged(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
 }
 
 async fn history(node: &Node, queue: &Queue) -> u64 {
-    until("the leader", || async { node.rooms().queues.queue_report(queue).await.details.history_bytes }).await
+    until("the leader", || async { node.rooms().queues.reports().queue(queue).await.details.history_bytes }).await
 }
 
 async fn until_history_is_below(node: &Node, queue: &Queue, bytes: u64) {
@@ -81,20 +81,25 @@ async fn only_history_that_nobody_asked_for_gives_way_and_a_trim_frees_the_rest(
     assert_eq!(queues.delivery().queues().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
 
     assert!(
-        queues.trim(&Caller::owner(), &Permit::node(retained.clone()), false).await.unwrap().history_bytes_before
+        queues
+            .history()
+            .trim(&Caller::owner(), &Permit::node(retained.clone()), false)
+            .await
+            .unwrap()
+            .history_bytes_before
             > BYTES
     );
     assert_eq!(history(&node, &retained).await, 0);
     for queue in &shared {
         assert!(
             matches!(
-                queues.trim(&Caller::owner(), &Permit::node(queue.clone()), false).await,
+                queues.history().trim(&Caller::owner(), &Permit::node(queue.clone()), false).await,
                 Err(NotTrimmed::Shared(_))
             ),
             "{}",
             queue.name
         );
-        let trimmed = queues.trim(&Caller::owner(), &Permit::node(queue.clone()), true).await.unwrap();
+        let trimmed = queues.history().trim(&Caller::owner(), &Permit::node(queue.clone()), true).await.unwrap();
         assert!(trimmed.history_bytes_before > BYTES && trimmed.history_bytes_after == 0, "{trimmed:?}");
     }
 }
@@ -133,7 +138,7 @@ async fn history_stays_while_reported_space_is_reclaimed_and_goes_when_the_rewri
     let advice =
         until("the alarm", || async { node.rooms().monitor.health().await.first().map(|one| one.advice()) }).await;
     assert!(advice.contains("1.0 GiB of reclaimable data"), "{advice}");
-    let disk = node.rooms().cluster.nodes_with_state().await[0].disk.unwrap();
+    let disk = node.rooms().cluster.nodes().list_with_state().await[0].disk.unwrap();
     assert_eq!(disk.reclaimable_bytes, 1 << 30);
     assert!((BYTES..1 << 30).contains(&disk.live_bytes), "{disk:?}");
 
@@ -159,6 +164,7 @@ async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_dis
     assert!(
         node.rooms()
             .queues
+            .history()
             .trim(&Caller::owner(), &Permit::node(queue.clone()), false)
             .await
             .unwrap()
@@ -182,7 +188,7 @@ async fn a_disk_quota_frees_the_history_behind_an_unacknowledged_message_in_the_
 
     let tenant = QuotaEntity::of_topic_prefix("jobs");
     let change = QuotaChange::new(tenant.clone(), [("max-disk-bytes", Some(BYTES as f64 / 2.0))]).unwrap();
-    node.rooms().cluster.change_quota(&Caller::owner(), change).await.unwrap();
+    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
     until("room", async || node.rooms().disk_quotas().used_bytes(&tenant).filter(|used| *used < BYTES / 2)).await;
 
     holder.settle(&held, AGAIN);
@@ -206,7 +212,7 @@ async fn a_follower_reclaims_history_but_not_while_a_coordinator_is_away() {
     sleep(2 * A_LOOK).await;
     assert!(history(&nodes[0], &second).await > BYTES);
     assert_eq!(
-        nodes[0].rooms().queues.trim(&Caller::owner(), &Permit::node(second.clone()), false).await,
+        nodes[0].rooms().queues.history().trim(&Caller::owner(), &Permit::node(second.clone()), false).await,
         Err(NotTrimmed::GroupsUnknown)
     );
 }
@@ -224,7 +230,7 @@ async fn a_disk_quota_deletes_only_its_tenants_history_and_only_what_a_full_disk
     commit_on(&node, "shop.read").await;
 
     let change = QuotaChange::new(QuotaEntity::of_topic_prefix("shop."), [("max-disk-bytes", Some(1.0))]).unwrap();
-    node.rooms().cluster.change_quota(&Caller::owner(), change).await.unwrap();
+    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
     until_history_is_below(&node, &plain, 1).await;
     for queue in &kept {
         assert!(history(&node, queue).await > BYTES, "{}", queue.name);

@@ -62,7 +62,7 @@ pub fn text(delivered: &Delivered) -> String {
 pub async fn declare(rooms: &Rooms, name: &str, arguments: Arguments) -> Arc<Queue> {
     let spec = QueueSpec { durable: true, arguments, ..QueueSpec::default() };
     until("the controller", || async {
-        rooms.queues.declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
+        rooms.queues.topology().declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
     })
     .await
 }
@@ -306,7 +306,7 @@ async fn dead_letters_arrive_once_with_their_history() {
     let rooms = nodes[0].rooms();
     let exchange = ExchangeSpec { kind: ExchangeKind::Fanout, durable: true, ..ExchangeSpec::default() };
     until("the controller", || async {
-        rooms.queues.declare_exchange(&Caller::owner(), "/", "dlx", exchange.clone()).await.ok()
+        rooms.queues.topology().declare_exchange(&Caller::owner(), "/", "dlx", exchange.clone()).await.ok()
     })
     .await;
     let graves =
@@ -318,7 +318,7 @@ async fn dead_letters_arrive_once_with_their_history() {
             key: String::new(),
             arguments: Default::default(),
         };
-        rooms.queues.bind(&Caller::owner(), "/", binding).await.expect("bound");
+        rooms.queues.topology().bind(&Caller::owner(), "/", binding).await.expect("bound");
     }
     let arguments =
         Arguments { dead_letter_exchange: Some("dlx".to_owned()), delivery_limit: Some(1), ..Arguments::default() };
@@ -360,15 +360,16 @@ async fn queues_end_by_their_own_rules() {
     let node = start().await;
     let rooms = node.rooms();
     let spec = QueueSpec { auto_delete: true, ..QueueSpec::default() };
-    let queue =
-        until("one", || async { rooms.queues.declare_queue(&Caller::owner(), "/", "brief", spec.clone()).await.ok() })
-            .await;
+    let queue = until("one", || async {
+        rooms.queues.topology().declare_queue(&Caller::owner(), "/", "brief", spec.clone()).await.ok()
+    })
+    .await;
     let first = Consumer::of(rooms, &queue, 1).await;
     let mut second = Consumer::of(rooms, &queue, 1).await;
     drop(first);
     second.hears_nothing().await;
     drop(second);
-    until("its end", || async { rooms.queues.queue("/", "brief").is_none().then_some(()) }).await;
+    until("its end", || async { rooms.queues.topology().queue("/", "brief").is_none().then_some(()) }).await;
     let (told, _events) = mpsc::channel(1);
     let queues = rooms.queues.delivery().queues();
     let refused = queues.consume(&Permit::node(queue.clone()), self::spec(1), told).await;
@@ -379,7 +380,7 @@ async fn queues_end_by_their_own_rules() {
     sleep(Duration::from_millis(2_500)).await;
     consumer.hears_nothing().await;
     drop(consumer);
-    until("its end", || async { rooms.queues.queue("/", "idle").is_none().then_some(()) }).await;
+    until("its end", || async { rooms.queues.topology().queue("/", "idle").is_none().then_some(()) }).await;
 
     let limited = Arguments { expires_ms: Some(2_000), max_length_bytes: Some(100), ..Arguments::default() };
     let fed = declare(rooms, "fed", limited).await;
@@ -391,7 +392,7 @@ async fn queues_end_by_their_own_rules() {
 
     let gone = declare(rooms, "gone", Arguments::default()).await;
     let mut consumer = Consumer::of(rooms, &gone, 1).await;
-    rooms.queues.delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
+    rooms.queues.topology().delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
     let heard = timeout(WAIT_TIMEOUT, consumer.events.recv()).await.expect("in time");
     assert!(matches!(heard, Some(QueueEvent::Cancelled(_))), "{heard:?}");
     assert_eq!(queues.publish_to(Permit::node(gone.clone()), message("late")).await, Err(PublishError::NotFound));
@@ -414,7 +415,7 @@ async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
         };
         let publishing = join_all(nodes.iter().cycle().take(30).map(refused));
         let owner = Caller::owner();
-        let (errors, deleted) = futures::join!(publishing, rooms.queues.delete_queue(&owner, "/", &name));
+        let (errors, deleted) = futures::join!(publishing, rooms.queues.topology().delete_queue(&owner, "/", &name));
         deleted.expect("deleted");
         assert!(errors.iter().all(|error| *error == PublishError::NotFound), "{errors:?}");
     }
@@ -472,6 +473,7 @@ async fn any_node_tells_how_a_queue_stands() {
 async fn the_rejection_of_a_topic_with_several_partitions_names_a_remedy() {
     let node = start().await;
     node.topic("jobs", 2).await;
-    let declared = node.rooms().queues.declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await;
+    let declared =
+        node.rooms().queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await;
     assert!(declared.unwrap_err().to_string().ends_with("declare the queue before producers write to it"));
 }

@@ -19,8 +19,8 @@ const SILENCE: Duration = Duration::from_millis(500);
 
 pub async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
     until("a stream", || async {
-        rooms.queues.create_stream(&Caller::owner(), key).await.ok()?;
-        rooms.queues.stream(key).ok()?
+        rooms.queues.streams().create(&Caller::owner(), key).await.ok()?;
+        rooms.queues.streams().get(key).ok()?
     })
     .await
 }

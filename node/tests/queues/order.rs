@@ -19,7 +19,7 @@ async fn declare_ordered(node: &Node, name: &str, arguments: Arguments) -> Arc<Q
     let spec = QueueSpec { durable: true, arguments, declared: Some(declared), ..QueueSpec::default() };
     let queues = &node.rooms().queues;
     let queue = until("the controller", || async {
-        queues.declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
+        queues.topology().declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
     })
     .await;
     until("an open queue", || async { queues.delivery().queues().counts(&queue).await.ok() }).await;

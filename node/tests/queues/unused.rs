@@ -29,11 +29,11 @@ fn expiring() -> QueueSpec {
 }
 
 async fn declare_once(rooms: &Rooms, spec: QueueSpec) -> Arc<Queue> {
-    rooms.queues.declare_queue(&Caller::owner(), "/", "jobs", spec).await.expect("a declared queue")
+    rooms.queues.topology().declare_queue(&Caller::owner(), "/", "jobs", spec).await.expect("a declared queue")
 }
 
 fn replica(node: &Node, group: GroupId) -> Option<raft::Group> {
-    node.rooms().cluster.rafts().into_iter().find(|raft| raft.id() == group)
+    node.rooms().cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group)
 }
 
 /// The replica applies no entry until the result is dropped.
@@ -140,5 +140,5 @@ async fn a_declaration_renews_an_auto_delete_queue_that_waits_for_its_dead_lette
     queues.purge(&Permit::node(target)).await.expect("room for the dead letter");
     until("the departure of the dead letter", || has_letters(0)).await;
     Consumer::of(rooms, &queue, 1).await.next().await;
-    until("the deletion", || async { rooms.queues.queue("/", "jobs").is_none().then_some(()) }).await;
+    until("the deletion", || async { rooms.queues.topology().queue("/", "jobs").is_none().then_some(()) }).await;
 }

@@ -40,7 +40,7 @@ async fn a_look_at_messages_takes_none() {
         .expect("confirmed");
     let mut holder = Consumer::of(rooms, &queue, 1).await;
     let held = holder.next().await;
-    let seen = rooms.queues.peek(&Permit::node(queue.clone()), 0, 10, true).await.expect("a look");
+    let seen = rooms.queues.inspection().peek(&Permit::node(queue.clone()), 0, 10, true).await.expect("a look");
     let states: Vec<PeekState> = seen.iter().map(|message| message.state).collect();
     use PeekState::{Delayed, Ready, Unacked};
     assert_eq!(states, [Unacked, Ready, Ready, Ready, Delayed]);
@@ -49,17 +49,19 @@ async fn a_look_at_messages_takes_none() {
     let late = &seen[4];
     assert_eq!((&*late.routing_key, late.body_bytes, late.published_ms), ("größe", 4, 1));
     assert!(late.not_before_ms.is_some() && late.body_encoding.as_deref() == Some("string"), "{late:?}");
-    let some = rooms.queues.peek(&Permit::node(queue.clone()), 2, 2, false).await.expect("a look");
+    let some = rooms.queues.inspection().peek(&Permit::node(queue.clone()), 2, 2, false).await.expect("a look");
     assert_eq!((offsets(&some), some[0].body.clone()), (vec![2, 3], None));
     holder.settle(&held, Verdict::Accept);
     let next = holder.next().await;
     assert!(!next.redelivered, "a look is no delivery: {next:?}");
     let left = async || {
-        Some(offsets(&rooms.queues.peek(&Permit::node(queue.clone()), 0, 10, false).await.ok()?))
+        Some(offsets(&rooms.queues.inspection().peek(&Permit::node(queue.clone()), 0, 10, false).await.ok()?))
             .filter(|left| left.len() < 5)
     };
     assert_eq!(until("the end of the first", left).await, [1, 2, 3, 4]);
-    assert!(rooms.queues.peek(&Permit::node(queue.clone()), 77, 10, false).await.expect("a look").is_empty());
+    assert!(
+        rooms.queues.inspection().peek(&Permit::node(queue.clone()), 77, 10, false).await.expect("a look").is_empty()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

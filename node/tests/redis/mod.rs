@@ -57,7 +57,7 @@ async fn nothing_acknowledges_or_trims_before_the_earlier_xadds_are_stored() {
     let assignments = [(0, vec![NodeId(3)])].into();
     let topics = vec![NewTopic { assignments, ..NewTopic::named("retries", random_topic_id()) }];
     let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-    nodes[0].rooms().cluster.control(Permit::node(create)).await.expect("a topic");
+    nodes[0].rooms().cluster.metadata().control(Permit::node(create)).await.expect("a topic");
     assert_eq!(client.ask("XADD retries * a 1", 2).await, ["$3", "0-1"]);
     nodes.remove(2).running.stop().await;
 

@@ -93,7 +93,13 @@ impl LossyCluster {
     /// Runs `request` with a node that does not lead `group`, and loses the response to the request's first write.
     pub async fn losing_response<T>(&self, group: GroupId, request: impl AsyncFnOnce(&Node) -> T) -> T {
         let led_by = |(index, node): (usize, &Node)| {
-            let raft = node.rooms().cluster.rafts().into_iter().find(|raft| raft.id() == group && raft.knows_end())?;
+            let raft = node
+                .rooms()
+                .cluster
+                .replicas()
+                .rafts()
+                .into_iter()
+                .find(|raft| raft.id() == group && raft.knows_end())?;
             Some((index, raft))
         };
         let (index, leader) = until("a leader", async || self.nodes.iter().enumerate().find_map(led_by)).await;

@@ -207,7 +207,7 @@ async fn an_amqp_publisher_without_confirms_is_blocked_alone_and_loses_nothing()
 
     other.publish_to("other", b"job").await;
     assert_eq!([ready(&mut other, "other").await, ready(&mut other, "shop.jobs").await], [1, 0]);
-    let listed = node.rooms().cluster.blocked_connections().await.unwrap();
+    let listed = node.rooms().cluster.connections().blocked().await.unwrap();
     assert_eq!((listed.names.len(), listed.is_alarm), (1, false));
 
     set(&node, shop(), KEY, None).await;

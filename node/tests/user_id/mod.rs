@@ -70,7 +70,7 @@ async fn where_logins_are_required_only_the_trusted_write_the_user_id_of_another
     }
 
     let queues = &node.rooms().queues;
-    let stream = Permit::node(queues.stream("orders").unwrap().unwrap());
+    let stream = Permit::node(queues.streams().get("orders").unwrap().unwrap());
     let page = queues.delivery().streams().read(&stream, ReadRange::tail(RangeBound::START, 100)).await.unwrap();
     let mut kept = Vec::new();
     for entry in page.entries {

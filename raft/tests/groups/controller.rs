@@ -171,7 +171,7 @@ async fn an_image_too_large_for_a_snapshot_starts_again() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let image = group.image().unwrap();
     assert!(group.outgrown() > Some(codec::LIMIT_MAX as u64), "{:?}", group.outgrown());
-    assert!(group.outgrown() <= Some(image.stored_bytes() as u64), "the leader counts less than there is");
+    assert!(group.outgrown() <= Some(image.size().stored_bytes() as u64), "the leader counts less than there is");
     cluster.crash(1, 0).await;
     let group = cluster.restart(1).await;
     cluster.leader().await;

@@ -132,5 +132,5 @@ async fn set(
     if has_key {
         changes.push(MakeStrict);
     }
-    rooms.cluster.secure(&Caller::owner(), changes).await.map(drop)
+    rooms.cluster.security().secure(&Caller::owner(), changes).await.map(drop)
 }

@@ -61,7 +61,7 @@ impl DeposedRefuses {
 fn leaders_by_group(views: &[View]) -> BTreeMap<GroupId, BTreeMap<u64, (&View, Group)>> {
     let mut groups: BTreeMap<GroupId, BTreeMap<u64, _>> = BTreeMap::new();
     for view in views {
-        for raft in view.rooms.iter().flat_map(|rooms| rooms.cluster.rafts()) {
+        for raft in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
             let mark = raft.mark();
             if mark.is_leader {
                 groups.entry(raft.id()).or_default().insert(mark.term, (view, raft));
@@ -86,7 +86,7 @@ async fn read(deposed: Group, witness: Option<Witness>, committed: u64) -> Optio
 
 /// The node may ask the successor, which takes time.
 async fn trim(rooms: Rooms, group: GroupId) -> Option<String> {
-    let stream = rooms.queues.streams().into_iter().find(|one| one.group() == group)?;
+    let stream = rooms.queues.streams().list().into_iter().find(|one| one.group() == group)?;
     rooms.image().check_kind(stream.queue(), LogOperation::GovernTopic).ok()?;
     let stream = rooms.access.authorize(&Caller::owner(), Delete, stream).ok()?;
     let nothing = TrimRequest { keep: TrimStrategy::Newest(u64::MAX), as_of: None, block: 1, limit: Some(0) };

@@ -35,7 +35,7 @@ impl NewerLogs {
                 violations.push(format!("ForkNamed: node {node} does not run"));
                 continue;
             };
-            if rooms.cluster.forks().is_empty() {
+            if rooms.cluster.health().forks().is_empty() {
                 violations.push(format!("ForkNamed: node {node} knows of no fork"));
             }
             if node == newer && view.is_ready() {

@@ -66,8 +66,10 @@ impl EveryNodeReady {
             _ if self.damaged == Some(view.node) => None,
             None if view.node > self.founders => None,
             None => Some("it does not run".to_owned()),
-            Some(_) => view.on_its_clock(|rooms| match rooms.cluster.readiness() {
-                readiness if readiness.ready => rooms.cluster.first_lagging(GroupId::CONTROLLER).map(|(_, why)| why),
+            Some(_) => view.on_its_clock(|rooms| match rooms.cluster.health().readiness() {
+                readiness if readiness.ready => {
+                    rooms.cluster.health().first_lagging(GroupId::CONTROLLER).map(|(_, why)| why)
+                }
                 readiness => Some(readiness.reason),
             })?,
         }

@@ -30,7 +30,7 @@ impl ShareLeaders {
                 self.logs = topic.partitions.iter().map(|partition| partition.group).collect();
             }
 
-            for raft in rooms.cluster.rafts() {
+            for raft in rooms.cluster.replicas().rafts() {
                 let Some(index) = self.logs.iter().position(|group| *group == raft.id()) else { continue };
                 if !raft.knows_end() {
                     continue;

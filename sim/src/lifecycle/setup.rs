@@ -60,7 +60,7 @@ async fn lengthen_log(rooms: Rooms) -> Result<(), String> {
     for _ in 0..LONG_LOG_ENTRIES {
         let cluster = rooms.cluster.clone();
         let command = Permit::node(Command::Found { cluster_id: String::new(), founders: 0 });
-        proposals.spawn(async move { cluster.control(command).await.is_ok() });
+        proposals.spawn(async move { cluster.metadata().control(command).await.is_ok() });
     }
     let _committed_or_not = proposals.join_all().await;
     Ok(())

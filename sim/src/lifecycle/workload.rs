@@ -166,7 +166,7 @@ fn text(error: impl Display) -> String {
 
 async fn create_topic(rooms: Rooms, name: String) -> Result<(), String> {
     let topic = NewTopic { partitions: 1, ..NewTopic::named(name, random_topic_id()) };
-    rooms.cluster.create_topic(&Caller::owner(), topic, false).await.map_err(text)?;
+    rooms.cluster.topics().create(&Caller::owner(), topic, false).await.map_err(text)?;
     Ok(())
 }
 

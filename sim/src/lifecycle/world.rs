@@ -208,7 +208,7 @@ impl World {
 
     /// The Raft replicas of the host's process, with the same restriction as [`Self::rooms`].
     pub fn replicas(&self, host: u32) -> Vec<raft::Group> {
-        self.rooms(host).map(|rooms| rooms.cluster.rafts()).unwrap_or_default()
+        self.rooms(host).map(|rooms| rooms.cluster.replicas().rafts()).unwrap_or_default()
     }
 
     /// The hosts with their directories, except for impostors.
@@ -432,7 +432,7 @@ impl World {
     /// Why the host's node is not ready, as `/readyz` says it.
     pub fn unready_reason(&self, host: u32) -> Option<String> {
         let machine = &self.host(host).machine;
-        match machine.view().on_its_clock(|rooms| rooms.cluster.readiness()) {
+        match machine.view().on_its_clock(|rooms| rooms.cluster.health().readiness()) {
             Some(readiness) if machine.state() == State::Up => (!readiness.ready).then_some(readiness.reason),
             _ => Some("the process is down, paused or starting".to_owned()),
         }

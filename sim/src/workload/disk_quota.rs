@@ -62,7 +62,7 @@ async fn set_quota(calls: &RoomCalls, bytes: Option<usize>) {
 async fn propose(rooms: Rooms, bytes: Option<usize>) -> bool {
     let limit = bytes.map(|bytes| bytes as f64);
     let change = QuotaChange::new(QuotaEntity::of_topic_prefix(CAPPED), [("max-disk-bytes", limit)]);
-    rooms.cluster.change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
+    rooms.cluster.settings().change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
 }
 
 /// Yields every second message number from `first` on, each with a node, until the faults are healed.

@@ -80,10 +80,10 @@ async fn create_stream(rooms: Rooms) -> bool {
     let rules = Some(SubjectStream { subjects: vec!["mirrored.*".to_owned()], limits, note: String::new() });
     let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name: STREAM.topic.to_owned(), rules };
 
-    let Ok(mut draft) = Box::pin(rooms.queues.draft_topology()).await else { return false };
+    let Ok(mut draft) = Box::pin(rooms.queues.topology().draft()).await else { return false };
     let Ok(declared) = draft.declare(Declaration::Stream(stream)) else { return false };
     let Some(command) = declared else { return true };
-    Box::pin(rooms.queues.commit_drafted(&Caller::owner(), &command)).await.is_ok()
+    Box::pin(rooms.queues.topology().commit_drafted(&Caller::owner(), &command)).await.is_ok()
 }
 
 async fn migrate(seed: u64, migrator: &Migrator) -> Result<()> {
@@ -234,7 +234,7 @@ async fn read_topic(migrator: &Migrator, client: &mut Client, mut next: i64, end
 
 async fn read_stream(rooms: Rooms) -> Option<Vec<Message>> {
     let streams = rooms.queues.delivery().streams();
-    let stream = Permit::node(StreamHandle::from_queue(rooms.queues.queue(DEFAULT_VHOST, STREAM.topic)?));
+    let stream = Permit::node(StreamHandle::from_queue(rooms.queues.topology().queue(DEFAULT_VHOST, STREAM.topic)?));
     let entries = subjects::read_all(streams, &stream, ReadRange::tail(RangeBound::START, 4_096), None).await?;
     Some(entries.into_iter().map(|one| Message { offset: one.position.offset, ..Message::read(one.record) }).collect())
 }

@@ -78,7 +78,7 @@ async fn propose(rooms: Rooms) -> bool {
     let entity = QuotaEntity { client_id: Some(QuotaName::Named(METERED.to_owned())), ..QuotaEntity::default() };
     let rate = Some((BODIES_PER_SECOND * BODY_BYTES) as f64);
     let change = QuotaChange::new(entity, [("producer_byte_rate", rate), ("consumer_byte_rate", rate)]);
-    rooms.cluster.change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
+    rooms.cluster.settings().change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
 }
 
 impl Greedy {

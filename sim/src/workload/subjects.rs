@@ -43,7 +43,7 @@ pub async fn compare(calls: &RoomCalls, history: &SharedHistory, stream: &str, r
 
 async fn note_difference(rooms: &Rooms, name: &str, search: Search, difference: &OnceLock<String>) -> Option<()> {
     let streams = rooms.queues.delivery().streams();
-    let stream = Permit::node(StreamHandle::from_queue(rooms.queues.queue(DEFAULT_VHOST, name)?));
+    let stream = Permit::node(StreamHandle::from_queue(rooms.queues.topology().queue(DEFAULT_VHOST, name)?));
     let scan = ReadRange::tail(RangeBound::START, SCANNED_MAX);
 
     let before = read_all(streams, &stream, scan, None).await?;

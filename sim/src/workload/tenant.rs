@@ -33,8 +33,9 @@ const PARTITION: Partition = Partition { topic: GUARDED, index: 0 };
 
 /// Makes the Redis stream.
 pub async fn create_key(calls: &RoomCalls, history: &SharedHistory) {
-    let create =
-        |rooms: Rooms| async move { rooms.queues.create_stream(&Caller::owner(), GUARDED_KEY).await.is_ok() }.boxed();
+    let create = |rooms: Rooms| {
+        async move { rooms.queues.streams().create(&Caller::owner(), GUARDED_KEY).await.is_ok() }.boxed()
+    };
     while !calls.succeeds(create).await {
         sleep(PAUSE).await;
     }

@@ -137,7 +137,7 @@ async fn write(rooms: Rooms) {
             break Permit::node(topic.clone());
         }
         let topic = NewTopic { partitions: 1, replication: 3, ..NewTopic::named(TOPIC, random_topic_id()) };
-        let _created_or_not = rooms.cluster.create_topic(&Caller::owner(), topic, false).await;
+        let _created_or_not = rooms.cluster.topics().create(&Caller::owner(), topic, false).await;
         tokio::time::sleep(WRITE_EVERY).await;
     };
 

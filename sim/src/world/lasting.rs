@@ -259,7 +259,12 @@ impl LastingRun {
     }
 
     fn replicas(&self) -> Vec<Group> {
-        self.world.views().into_iter().filter_map(|view| view.rooms).flat_map(|rooms| rooms.cluster.rafts()).collect()
+        self.world
+            .views()
+            .into_iter()
+            .filter_map(|view| view.rooms)
+            .flat_map(|rooms| rooms.cluster.replicas().rafts())
+            .collect()
     }
 
     fn groups(&self) -> BTreeSet<GroupId> {
@@ -336,12 +341,12 @@ fn rack_of(node: u32) -> &'static str {
 
 /// A node's verdict and readiness, and one line for each of its replicas.
 fn describe(rooms: &Rooms) -> String {
-    let readiness = rooms.cluster.readiness();
+    let readiness = rooms.cluster.health().readiness();
     let ready = if readiness.ready { "ready".to_owned() } else { format!("not ready ({})", readiness.reason) };
     let mut lines = vec![format!("{:?}, {ready}", rooms.verdicts().own())];
 
     let image = rooms.image();
-    for replica in rooms.cluster.rafts() {
+    for replica in rooms.cluster.replicas().rafts() {
         let name = image.partition_of_group(replica.id()).map_or("controller", |(topic, _)| topic.name.as_str());
         let metrics = replica.metrics();
         let voters: Vec<u32> = metrics.status.voters.iter().map(|voter| voter.node().0).collect();

@@ -78,7 +78,7 @@ async fn check_logins(rooms: &Rooms) -> anyhow::Result<()> {
     let access = &rooms.access;
     let binding = Update::Set(access.tokens().binding(PODS, SUBJECT)?);
     let change = SecurityChange::PutUser(UserChange { name: USER.to_owned(), binding, ..UserChange::default() });
-    while rooms.cluster.secure_one(&Caller::owner(), change.clone()).await.is_err() {
+    while rooms.cluster.security().secure_one(&Caller::owner(), change.clone()).await.is_err() {
         sleep(Duration::from_millis(100)).await;
     }
 

@@ -14,7 +14,7 @@ use crate::machine::{At, Out};
 fn wished(image: &Image) -> usize {
     let nodes: usize = image.nodes.values().map(|node| stored(&**node)).sum();
     let past = stored(&image.settings.changes) + image.deleted_bytes() + stored(&*image.retired);
-    image.stored_bytes() - nodes - past
+    image.size().stored_bytes() - nodes - past
 }
 
 /// Applies a command, and asserts that the image grows by no more than the leader's estimate.
@@ -25,12 +25,15 @@ pub(in crate::controller) fn counted(
     out: &mut Out,
 ) -> Reply {
     let before = machine.image();
-    let most = wished(&before) + before.growth(&command);
+    let most = wished(&before) + before.size().growth(&command);
     let said = format!("{command:?}");
     let reply = machine.apply(at, command, out);
     let bytes = wished(&machine.image());
     assert!(bytes <= most, "{bytes} bytes where {most} were counted for {said}");
-    assert!(stored(&machine.snapshot()) <= machine.image().stored_bytes(), "something of the image is not counted");
+    assert!(
+        stored(&machine.snapshot()) <= machine.image().size().stored_bytes(),
+        "something of the image is not counted"
+    );
     reply
 }
 
@@ -52,7 +55,7 @@ fn a_full_image_refuses_what_grows_and_lets_the_rest_go_on() {
     let mut machine = ControllerMachine::new();
     let mut tally = Tally::default();
     let mut apply = |machine: &mut ControllerMachine, command: Command| {
-        let growth = machine.image().admit(&command, &mut tally)?;
+        let growth = machine.image().size().admit(&command, &mut tally)?;
         let at = At { index: 1, term: 1, leader_ts: 0 };
         let reply = machine.apply(at, command, &mut Out::default());
         tally.landed(growth);
@@ -71,7 +74,7 @@ fn a_full_image_refuses_what_grows_and_lets_the_rest_go_on() {
         matches!(&refused, Outcome::Topology(Err(TopologyError::Limit(why))) if why.contains("64 MiB")),
         "{refused:?}"
     );
-    assert!((IMAGE_BYTES_MAX - machine.image().stored_bytes()) < 2 * ARGUMENT_BYTES_MAX, "{bound} bindings");
+    assert!((IMAGE_BYTES_MAX - machine.image().size().stored_bytes()) < 2 * ARGUMENT_BYTES_MAX, "{bound} bindings");
     assert_eq!(apply(&mut machine, change(TopologyChange::Bind(binding(0)))), done, "the binding exists already");
     let alter = |key: &str| {
         let configs = [(key.to_owned(), "0".repeat(ARGUMENT_BYTES_MAX))].into();

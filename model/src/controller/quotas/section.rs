@@ -11,10 +11,6 @@ impl Image {
         &self.settings.sections.quotas
     }
 
-    pub(in crate::controller) fn set_quotas(&mut self, changes: Vec<QuotaChange>) -> Vec<Result<(), Error>> {
-        changes.into_iter().map(|change| self.set_quota(change)).collect()
-    }
-
     /// Whether `change` raises or removes the `max-queues` of a virtual host.
     pub fn allows_more_queues(&self, change: &QuotaChange) -> bool {
         let Some(before) = self.quotas().get(&change.entity, QuotaKey::MaxQueues) else { return false };
@@ -34,29 +30,33 @@ impl Image {
             let why = format!("a cluster can have at most {QUOTAS_MAX} quota entries: remove some, or use a default");
             return Err(Error::new(Code::PolicyViolation, why));
         }
-        self.put_quota(change);
+        put_quota(self, change);
         Ok(())
     }
+}
 
-    /// Limits end with their user or virtual host, as in RabbitMQ. A user's rates stay, as in Kafka.
-    pub(in crate::controller) fn drop_limits_of(&mut self, entity: QuotaEntity) {
-        if self.quotas().0.contains_key(&entity) {
-            let values = QuotaKey::ALL.into_iter().filter(|key| key.is_limit()).map(|key| (key, None)).collect();
-            self.put_quota(QuotaChange { entity, values });
-        }
+pub(in crate::controller) fn set_quotas(image: &mut Image, changes: Vec<QuotaChange>) -> Vec<Result<(), Error>> {
+    changes.into_iter().map(|change| image.set_quota(change)).collect()
+}
+
+/// Limits end with their user or virtual host, as in RabbitMQ. A user's rates stay, as in Kafka.
+pub(in crate::controller) fn drop_limits_of(image: &mut Image, entity: QuotaEntity) {
+    if image.quotas().0.contains_key(&entity) {
+        let values = QuotaKey::ALL.into_iter().filter(|key| key.is_limit()).map(|key| (key, None)).collect();
+        put_quota(image, QuotaChange { entity, values });
     }
+}
 
-    fn put_quota(&mut self, change: QuotaChange) {
-        let table = &mut Arc::make_mut(&mut Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections).quotas).0;
-        let mut values = table.remove(&change.entity).unwrap_or_default();
-        for (key, value) in change.values {
-            match value {
-                Some(value) => values.insert(key, value),
-                None => values.remove(&key),
-            };
-        }
-        if !values.is_empty() {
-            table.insert(change.entity, values);
-        }
+fn put_quota(image: &mut Image, change: QuotaChange) {
+    let table = &mut Arc::make_mut(&mut Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections).quotas).0;
+    let mut values = table.remove(&change.entity).unwrap_or_default();
+    for (key, value) in change.values {
+        match value {
+            Some(value) => values.insert(key, value),
+            None => values.remove(&key),
+        };
+    }
+    if !values.is_empty() {
+        table.insert(change.entity, values);
     }
 }

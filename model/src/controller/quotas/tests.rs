@@ -2,7 +2,7 @@
 use super::QuotaKey::{MaxChannels, ProducerByteRate};
 use super::*;
 use crate::controller::security::{SecurityChange, UserChange};
-use crate::controller::{Code, Command, Error, Image};
+use crate::controller::{Code, Command, Error, Image, quotas, security};
 use crate::level::Level;
 use crate::limits::QUOTAS_MAX;
 
@@ -11,7 +11,7 @@ fn change(entity: &QuotaEntity, key: &str, value: f64) -> Result<QuotaChange, Er
 }
 
 fn set(image: &mut Image, entity: &QuotaEntity, key: &str, value: f64) -> Result<(), Error> {
-    image.set_quotas(vec![change(entity, key, value)?]).remove(0)
+    quotas::set_quotas(image, vec![change(entity, key, value)?]).remove(0)
 }
 
 fn address(ip: &str) -> QuotaEntity {
@@ -71,7 +71,7 @@ fn entries_hold_in_kafkas_order() {
     for entity in order {
         assert_eq!(image.quotas().of_client("ann", "app", ProducerByteRate), Some((entity.clone(), 1_000)));
         let removal = QuotaChange::removal(entity, &image).unwrap();
-        image.set_quotas(vec![removal]);
+        quotas::set_quotas(&mut image, vec![removal]);
     }
     assert!(image.quotas().is_empty());
 }
@@ -91,7 +91,7 @@ fn limits_end_with_their_user_and_rates_stay() {
     set(&mut image, &ann, "max-channels", 1.0).unwrap();
     set(&mut image, &ann, "producer_byte_rate", 1.0).unwrap();
     let put = SecurityChange::PutUser(UserChange { name: "ann".to_owned(), ..UserChange::default() });
-    assert_eq!(image.secure(vec![put, SecurityChange::RemoveUser("ann".to_owned())]), [Ok(()), Ok(())]);
+    assert_eq!(security::secure(&mut image, vec![put, SecurityChange::RemoveUser("ann".to_owned())]), [Ok(()), Ok(())]);
     assert_eq!([MaxChannels, ProducerByteRate].map(|key| image.quotas().get(&ann, key)), [None, Some(1_000)]);
 }
 

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::controller::topology::{DEFAULT_VHOST, NewQueue, Owner, QueueSpec};
 use crate::controller::{Node, OperationKind, Partition, Topic};
+use crate::controller::{operations, topology};
 use crate::ids::{PartitionIndex, StoreId, TopicId};
 
 const GROUP: GroupId = GroupId(2_000);
@@ -192,7 +193,7 @@ fn lost_nodes_are_retired_with_their_queues_and_operations() {
     let spec = QueueSpec { exclusive: Some(owner), ..QueueSpec::default() };
     let queue = NewQueue { name: "replies".to_owned(), spec, topic: TopicId([2; 16]), server_named: false };
     let declare = TopologyCommand { vhost: DEFAULT_VHOST.to_owned(), change: TopologyChange::DeclareQueue(queue) };
-    assert!(before.change_topology(declare, &Terms::default()).0);
+    assert!(topology::change_topology(&mut before, declare, &Terms::default()).0);
 
     let from = [1, 2, 3].map(NodeId).to_vec();
     let to = [1, 2, 5].map(NodeId).to_vec();
@@ -202,7 +203,7 @@ fn lost_nodes_are_retired_with_their_queues_and_operations() {
         (2, OperationKind::Move, vec![to_lost_node]),
         (3, OperationKind::Drain(NodeId(1)), Vec::new()),
     ] {
-        before.operate(Operate::Start { token, kind, moves, total: 0 }, 0).unwrap();
+        operations::operate(&mut before, Operate::Start { token, kind, moves, total: 0 }, 0).unwrap();
     }
 
     let plan = plan(&before, &survey(&[1, 2, 3], Vec::new()));

@@ -58,7 +58,7 @@ fn a_group_inherits_what_it_does_not_set_and_its_session_outlasts_a_heartbeat() 
     }
     assert_eq!(change(&mut machine, &group("g"), session, Some("5001")), None);
     let image = machine.image();
-    assert_eq!(["g", "h"].map(|name| image.group_value(name, session, None)), ["5001", "9000"]);
+    assert_eq!(["g", "h"].map(|name| image.configs().group_value(name, session, None)), ["5001", "9000"]);
     assert_eq!(change(&mut machine, &group("g"), session, None), None);
     assert!(machine.image().settings.named.is_empty());
 }
@@ -106,18 +106,18 @@ fn the_expiration_of_ids_is_checked_from_level_5_and_an_unchecked_value_has_no_e
 
     let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 5, may_lower: false };
     apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
-    assert_eq!(machine.image().broker_value(key, None), "604800000");
+    assert_eq!(machine.image().configs().broker_value(key, None), "604800000");
     assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("0")), Some(Code::InvalidConfig));
     assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("1000")), None);
-    assert_eq!(machine.image().broker_value(key, None), "1000");
+    assert_eq!(machine.image().configs().broker_value(key, None), "1000");
 }
 
 #[test]
 fn the_field_that_is_the_value_needs_level_4() {
     let key = crate::config::REDIS_VALUE;
     let topic = ConfigResource::Topic("t".to_owned());
-    assert!(upgraded().image().config_key(&topic, key).is_err());
-    assert!(begun(cluster(1)).image().config_key(&topic, key).is_ok());
+    assert!(crate::controller::configs::rules::config_key(&upgraded().image(), &topic, key).is_err());
+    assert!(crate::controller::configs::rules::config_key(&begun(cluster(1)).image(), &topic, key).is_ok());
 }
 
 #[test]
@@ -137,7 +137,9 @@ fn share_groups_get_their_keys_and_their_feature_at_level_5() {
     for (resource, key, value) in new {
         assert_eq!(change(&mut machine, resource, key, Some(value)), refused, "{key}");
     }
-    assert!(machine.image().describe_named(&workers, None).iter().all(|key| !FROM_LEVEL5.contains(&key.name)));
+    assert!(
+        machine.image().configs().describe_named(&workers, None).iter().all(|key| !FROM_LEVEL5.contains(&key.name))
+    );
     assert_eq!(change(&mut machine, &workers, OFFSET_RESET, Some("soon")), None);
     assert_eq!(change(&mut machine, &workers, "share.session.timeout.ms", Some("1")), None);
     assert_eq!(change(&mut machine, &ConfigResource::Cluster, DEAD_LETTER_PREFIX, Some(crate::config::HIDDEN)), None);
@@ -174,10 +176,10 @@ fn share_groups_get_their_keys_and_their_feature_at_level_5() {
         pins: true,
         backoff: None,
     };
-    assert_eq!(image.share_settings("g"), expected);
-    assert_eq!(["g", "other"].map(|group| image.share_session_ms(group, NodeId(1))), [10_000, 45_000]);
-    assert_eq!(image.share_settings("other").reset, OffsetReset::Latest);
-    assert_eq!(["dlq.t", "dlq.u", "dlq.v"].map(|name| image.takes_share_letters(name)), [true, false, false]);
+    assert_eq!(image.configs().share_settings("g"), expected);
+    assert_eq!(["g", "other"].map(|group| image.configs().share_session_ms(group, NodeId(1))), [10_000, 45_000]);
+    assert_eq!(image.configs().share_settings("other").reset, OffsetReset::Latest);
+    assert_eq!(["dlq.t", "dlq.u", "dlq.v"].map(|name| image.configs().takes_share_letters(name)), [true, false, false]);
 }
 
 #[test]
@@ -188,10 +190,10 @@ fn the_backoff_of_a_share_group_needs_level_6() {
         let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level, may_lower: false };
         apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
         assert_eq!(change(&mut machine, &group("g"), RETRY_BACKOFF, Some("1000")), refusal);
-        let described = machine.image().describe_named(&group("g"), None);
+        let described = machine.image().configs().describe_named(&group("g"), None);
         assert_eq!(described.iter().any(|key| key.name == RETRY_BACKOFF), level == 6);
     }
-    let backoff = machine.image().share_settings("g").backoff.unwrap();
+    let backoff = machine.image().configs().share_settings("g").backoff.unwrap();
     assert_eq!([1, 2, 3, u32::MAX].map(|deliveries| backoff.delay_ms(deliveries)), [1_000, 2_000, 4_000, 3_600_000]);
 }
 
@@ -207,7 +209,7 @@ fn only_the_first_begin_enables_streams() {
     for (mut machine, is_first) in [(cluster(1), true), (begun(cluster(1)), false)] {
         let first = FirstLevel { level: 6, security: Vec::new(), streams: true };
         machine.apply(At { index: 2, term: 1, leader_ts: 0 }, Command::Begin(Named(first)), &mut Out::default());
-        assert_eq!(machine.image().streams_enabled(), is_first);
+        assert_eq!(machine.image().streams().streams_enabled(), is_first);
     }
 }
 
@@ -219,7 +221,7 @@ fn history_is_reclaimed_by_default_in_a_new_cluster_but_not_in_an_upgraded_one()
 
     for (machine, expected) in [(begun(cluster(1)), "true"), (upgraded(), "false"), (begun(finalized), "false")] {
         let restored = ControllerMachine::restore(machine.snapshot());
-        assert_eq!(restored.image().broker_value(crate::config::RECLAIM_HISTORY, None), expected);
+        assert_eq!(restored.image().configs().broker_value(crate::config::RECLAIM_HISTORY, None), expected);
     }
 }
 
@@ -233,7 +235,7 @@ fn classic_queues_count_deliveries_by_default_only_in_a_cluster_that_was_created
         let update = FeatureUpdate { name: STORAGE_VERSION.name.into(), level: 7, may_lower: false };
         apply(&mut machine, Command::Upgrade(UpdateFeatures { updates: vec![update], validate_only: false }));
 
-        assert_eq!(machine.image().broker_value(key, None), expected);
+        assert_eq!(machine.image().configs().broker_value(key, None), expected);
         assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some("maybe")), Some(Code::InvalidConfig));
     }
 }
@@ -245,6 +247,6 @@ fn below_level_7_the_key_for_delivery_counts_is_not_checked_and_a_placeholder_ha
     let mut machine = begun(cluster(1));
     for (stored, expected) in [(crate::config::HIDDEN, "true"), ("false", "false")] {
         assert_eq!(change(&mut machine, &ConfigResource::Cluster, key, Some(stored)), None);
-        assert_eq!(machine.image().broker_value(key, None), expected);
+        assert_eq!(machine.image().configs().broker_value(key, None), expected);
     }
 }

@@ -165,94 +165,97 @@ impl Vhost {
     }
 }
 
-impl Image {
-    pub(super) fn declare_exchange(
-        &mut self,
-        vhost: &str,
-        name: &str,
-        spec: ExchangeSpec,
-    ) -> Result<bool, TopologyError> {
-        let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        if name.is_empty() {
-            return Err(default_exchange());
-        }
-        if let Some(exchange) = known.exchange(name) {
-            return exchange.spec.check_same(&spec, name, vhost).map(|()| false);
-        }
-        check_reserved(EntityKind::Exchange, name, vhost)?;
-        check_name(name)?;
-        spec.alternate.as_deref().map_or(Ok(()), check_name)?;
-        if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
-            return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
-        }
-        if known.exchanges.len() >= limits::EXCHANGES_MAX {
-            return Err(TopologyError::Limit(format!(
-                "the vhost has reached its limit of {} exchanges",
-                limits::EXCHANGES_MAX
-            )));
-        }
-        known.put_exchange(name, spec);
-        Ok(true)
+pub(super) fn declare_exchange(
+    image: &mut Image,
+    vhost: &str,
+    name: &str,
+    spec: ExchangeSpec,
+) -> Result<bool, TopologyError> {
+    let known = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    if name.is_empty() {
+        return Err(default_exchange());
     }
+    if let Some(exchange) = known.exchange(name) {
+        return exchange.spec.check_same(&spec, name, vhost).map(|()| false);
+    }
+    check_reserved(EntityKind::Exchange, name, vhost)?;
+    check_name(name)?;
+    spec.alternate.as_deref().map_or(Ok(()), check_name)?;
+    if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
+        return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
+    }
+    if known.exchanges.len() >= limits::EXCHANGES_MAX {
+        return Err(TopologyError::Limit(format!(
+            "the vhost has reached its limit of {} exchanges",
+            limits::EXCHANGES_MAX
+        )));
+    }
+    known.put_exchange(name, spec);
+    Ok(true)
+}
 
-    pub(super) fn delete_exchange(&mut self, vhost: &str, name: &str, if_unused: bool) -> Result<bool, TopologyError> {
-        let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        if name.is_empty() {
-            return Err(default_exchange());
-        }
-        let Some(exchange) = known.exchange(name) else {
-            return Err(TopologyError::none(EntityKind::Exchange, name, vhost));
-        };
-        if name.starts_with(RESERVED) {
-            let why = format!("operation not permitted on the exchange '{name}': it is predeclared");
-            return Err(TopologyError::AccessRefused(why));
-        }
-        if if_unused && !exchange.bindings.is_empty() {
-            let kind = EntityKind::Exchange;
-            let name = name.to_owned();
-            let vhost = vhost.to_owned();
-            return Err(TopologyError::InUse { kind, name, vhost });
-        }
-        known.remove(Destination::Exchange(name.to_owned()));
-        Ok(true)
+pub(super) fn delete_exchange(
+    image: &mut Image,
+    vhost: &str,
+    name: &str,
+    if_unused: bool,
+) -> Result<bool, TopologyError> {
+    let known = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    if name.is_empty() {
+        return Err(default_exchange());
     }
+    let Some(exchange) = known.exchange(name) else {
+        return Err(TopologyError::none(EntityKind::Exchange, name, vhost));
+    };
+    if name.starts_with(RESERVED) {
+        let why = format!("operation not permitted on the exchange '{name}': it is predeclared");
+        return Err(TopologyError::AccessRefused(why));
+    }
+    if if_unused && !exchange.bindings.is_empty() {
+        let kind = EntityKind::Exchange;
+        let name = name.to_owned();
+        let vhost = vhost.to_owned();
+        return Err(TopologyError::InUse { kind, name, vhost });
+    }
+    known.remove(Destination::Exchange(name.to_owned()));
+    Ok(true)
+}
 
-    pub(super) fn bind(&mut self, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
-        if !self.topology.vhost(vhost).is_some_and(|known| known.has_binding(binding)) {
-            self.check_not_subject(vhost, binding)?;
-        }
-        let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        if binding.source.is_empty() || *binding.destination.name() == *"" {
-            return Err(default_exchange());
-        }
-        let none = |kind, name: &str| Err(TopologyError::none(kind, name, vhost));
-        let Some(source) = known.exchange(&binding.source) else {
-            return none(EntityKind::Exchange, &binding.source);
-        };
-        match &binding.destination {
-            Destination::Queue(name) if known.queue(name).is_none() => return none(EntityKind::Queue, name),
-            Destination::Exchange(name) if known.exchange(name).is_none() => return none(EntityKind::Exchange, name),
-            _ => {}
-        }
-        check_binding(source.spec.kind, binding)?;
-        if known.bindings.len() >= limits::BINDINGS_MAX && !source.bindings.has(binding) {
-            return Err(TopologyError::Limit(format!(
-                "the vhost has reached its limit of {} bindings",
-                limits::BINDINGS_MAX
-            )));
-        }
-        Ok(known.bind(binding))
+pub(super) fn bind(image: &mut Image, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
+    if !image.topology.vhost(vhost).is_some_and(|known| known.has_binding(binding)) {
+        image.streams().check_not_subject(vhost, binding)?;
     }
+    let known = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    if binding.source.is_empty() || *binding.destination.name() == *"" {
+        return Err(default_exchange());
+    }
+    let none = |kind, name: &str| Err(TopologyError::none(kind, name, vhost));
+    let Some(source) = known.exchange(&binding.source) else {
+        return none(EntityKind::Exchange, &binding.source);
+    };
+    match &binding.destination {
+        Destination::Queue(name) if known.queue(name).is_none() => return none(EntityKind::Queue, name),
+        Destination::Exchange(name) if known.exchange(name).is_none() => return none(EntityKind::Exchange, name),
+        _ => {}
+    }
+    check_binding(source.spec.kind, binding)?;
+    if known.bindings.len() >= limits::BINDINGS_MAX && !source.bindings.has(binding) {
+        return Err(TopologyError::Limit(format!(
+            "the vhost has reached its limit of {} bindings",
+            limits::BINDINGS_MAX
+        )));
+    }
+    Ok(known.bind(binding))
+}
 
-    /// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
-    pub(super) fn unbind(&mut self, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
-        self.check_not_subject(vhost, binding)?;
-        let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        if binding.source.is_empty() {
-            return Err(default_exchange());
-        }
-        Ok(known.unbind(binding))
+/// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
+pub(super) fn unbind(image: &mut Image, vhost: &str, binding: &Binding) -> Result<bool, TopologyError> {
+    image.streams().check_not_subject(vhost, binding)?;
+    let known = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    if binding.source.is_empty() {
+        return Err(default_exchange());
     }
+    Ok(known.unbind(binding))
 }
 
 fn default_exchange() -> TopologyError {

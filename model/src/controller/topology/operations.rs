@@ -129,7 +129,7 @@ impl Image {
             Rule::No => false,
             Rule::OwnTopic => queue.made_topic,
             Rule::Shared => !queue.made_topic,
-            Rule::Unsealed => self.subject_stream(queue).is_none_or(|stream| !stream.limits.is_sealed),
+            Rule::Unsealed => self.streams().subject_stream(queue).is_none_or(|stream| !stream.limits.is_sealed),
         }
     }
 

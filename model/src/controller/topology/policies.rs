@@ -207,77 +207,77 @@ fn lower<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 }
 
 impl Image {
-    pub(super) fn set_policy(
-        &mut self,
-        vhost: &str,
-        name: &str,
-        policy: Policy,
-        policies_max: usize,
-    ) -> Result<bool, TopologyError> {
-        let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        if known.policies.get(name).is_some_and(|same| **same == policy) {
-            return Ok(false);
-        }
-        check_name(name)?;
-        check_name(&policy.pattern)?;
-        if name.is_empty() {
-            return Err(TopologyError::Precondition("a policy needs a name".to_owned()));
-        }
-        if size_of(&policy.as_declared()) > limits::ARGUMENT_BYTES_MAX {
-            return Err(TopologyError::Limit(format!("the definition exceeds {} bytes", limits::ARGUMENT_BYTES_MAX)));
-        }
-        if known.policies.len() >= policies_max && !known.policies.contains_key(name) {
-            return Err(TopologyError::Limit(format!("the vhost has {policies_max} policies")));
-        }
-        known.policies.insert(Arc::from(name), Arc::new(policy));
-        self.set_spares_classic(vhost, name, false);
-        self.record_change_of_all();
-        Ok(true)
-    }
-
-    pub(super) fn set_policy_sparing_classic(
-        &mut self,
-        vhost: &str,
-        name: &str,
-        policy: Policy,
-        policies_max: usize,
-    ) -> Result<bool, TopologyError> {
-        let stored = self.topology.vhost(vhost).and_then(|known| known.policies.get(name));
-        let is_new =
-            stored.is_none_or(|stored| Policy { declared: policy.declared.clone(), ..(**stored).clone() } != policy);
-        let spares = is_new || self.spares_classic(vhost, name);
-
-        let changed = self.set_policy(vhost, name, policy, policies_max)?;
-        self.set_spares_classic(vhost, name, spares);
-        Ok(changed)
-    }
-
     /// Whether the delivery limit of this policy spares the queues that were declared `classic`, as in RabbitMQ.
     pub fn spares_classic(&self, vhost: &str, policy: &str) -> bool {
         self.settings.sections.policies_sparing_classic.contains(&(vhost.to_owned(), policy.to_owned()))
     }
+}
 
-    pub(super) fn set_spares_classic(&mut self, vhost: &str, policy: &str, spares: bool) {
-        if self.spares_classic(vhost, policy) == spares {
-            return;
-        }
-        let settings = Arc::make_mut(&mut self.settings);
-        let sparing = &mut Arc::make_mut(&mut settings.sections).policies_sparing_classic;
-        let key = (vhost.to_owned(), policy.to_owned());
-        if spares {
-            sparing.insert(key);
-        } else {
-            sparing.remove(&key);
-        }
+pub(super) fn set_policy(
+    image: &mut Image,
+    vhost: &str,
+    name: &str,
+    policy: Policy,
+    policies_max: usize,
+) -> Result<bool, TopologyError> {
+    let known = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    if known.policies.get(name).is_some_and(|same| **same == policy) {
+        return Ok(false);
     }
+    check_name(name)?;
+    check_name(&policy.pattern)?;
+    if name.is_empty() {
+        return Err(TopologyError::Precondition("a policy needs a name".to_owned()));
+    }
+    if size_of(&policy.as_declared()) > limits::ARGUMENT_BYTES_MAX {
+        return Err(TopologyError::Limit(format!("the definition exceeds {} bytes", limits::ARGUMENT_BYTES_MAX)));
+    }
+    if known.policies.len() >= policies_max && !known.policies.contains_key(name) {
+        return Err(TopologyError::Limit(format!("the vhost has {policies_max} policies")));
+    }
+    known.policies.insert(Arc::from(name), Arc::new(policy));
+    set_spares_classic(image, vhost, name, false);
+    image.record_change_of_all();
+    Ok(true)
+}
 
-    pub(super) fn drop_policy(&mut self, vhost: &str, name: &str) -> Result<bool, TopologyError> {
-        let known = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        let gone = known.policies.remove(name);
-        self.set_spares_classic(vhost, name, false);
-        self.record_change_of_all();
-        gone.map(|_| true).ok_or_else(|| TopologyError::none(EntityKind::Policy, name, vhost))
+pub(super) fn set_policy_sparing_classic(
+    image: &mut Image,
+    vhost: &str,
+    name: &str,
+    policy: Policy,
+    policies_max: usize,
+) -> Result<bool, TopologyError> {
+    let stored = image.topology.vhost(vhost).and_then(|known| known.policies.get(name));
+    let is_new =
+        stored.is_none_or(|stored| Policy { declared: policy.declared.clone(), ..(**stored).clone() } != policy);
+    let spares = is_new || image.spares_classic(vhost, name);
+
+    let changed = set_policy(image, vhost, name, policy, policies_max)?;
+    set_spares_classic(image, vhost, name, spares);
+    Ok(changed)
+}
+
+pub(super) fn set_spares_classic(image: &mut Image, vhost: &str, policy: &str, spares: bool) {
+    if image.spares_classic(vhost, policy) == spares {
+        return;
     }
+    let settings = Arc::make_mut(&mut image.settings);
+    let sparing = &mut Arc::make_mut(&mut settings.sections).policies_sparing_classic;
+    let key = (vhost.to_owned(), policy.to_owned());
+    if spares {
+        sparing.insert(key);
+    } else {
+        sparing.remove(&key);
+    }
+}
+
+pub(super) fn drop_policy(image: &mut Image, vhost: &str, name: &str) -> Result<bool, TopologyError> {
+    let known = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    let gone = known.policies.remove(name);
+    set_spares_classic(image, vhost, name, false);
+    image.record_change_of_all();
+    gone.map(|_| true).ok_or_else(|| TopologyError::none(EntityKind::Policy, name, vhost))
 }
 
 #[cfg(test)]

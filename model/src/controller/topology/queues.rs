@@ -8,14 +8,14 @@ use super::error::quoted;
 use super::name::{check_name, check_reserved, derived_topic_name, is_topic_name, topic_name};
 use super::streams::TOPIC_CONFIGS;
 use super::{EntityKind, NewQueue, Queue, QueueSpec, TopologyError, Vhost, size_of};
-use crate::check;
 use crate::controller::placement::Terms;
 use crate::controller::quotas::QuotaKey;
 use crate::controller::topics::{CreateTopics, NewTopic};
-use crate::controller::{Code, Duty, Error, Image, Topic};
+use crate::controller::topology::streams;
+use crate::controller::{Code, Duty, Error, Image, Topic, topics, topology};
 use crate::exchange::{Args, Destination};
 use crate::ids::{NodeId, TopicId};
-use crate::limits;
+use crate::{check, limits};
 
 /// The priorities of RabbitMQ's quorum queues: the highest, and that of a message which states none.
 const QUORUM_PRIORITY_MAX: u8 = 31;
@@ -99,167 +99,180 @@ impl Vhost {
 }
 
 impl Image {
-    pub(super) fn declare_queue(&mut self, vhost: &str, new: NewQueue, terms: &Terms) -> Result<bool, TopologyError> {
-        let NewQueue { name, spec, topic, server_named } = new;
-        let known = self.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
-        if let Some(queue) = known.queue(&name) {
-            return queue.spec.check_same(&spec, &name, vhost).map(|()| false);
-        }
-        check_name(&name)?;
-        if name.is_empty() {
-            return Err(TopologyError::Precondition("a queue needs a name".to_owned()));
-        }
-        if !server_named {
-            check_reserved(EntityKind::Queue, &name, vhost)?;
-        }
-        if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
-            return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
-        }
-        // A declaration is retried after a lost reply. The retry must not bring back a queue that was deleted since.
-        if self.was_deleted(topic) {
-            return Ok(false);
-        }
-        if let Some(limit) = self.quotas().vhost_limit(vhost, QuotaKey::MaxQueues)
-            && known.queues.len() as u64 >= limit
-        {
-            let why = format!("cannot declare queue '{name}': queue limit in vhost '{vhost}' ({limit}) is reached");
-            return Err(TopologyError::Precondition(why));
-        }
-        let spec = known.metadata.typed(spec);
-        let (made_topic, topic) = self.topic_for(vhost, &name, topic, &spec, terms)?;
-        let partition_group = topic.partitions.first().map(|partition| partition.group);
-        let none = || TopologyError::Precondition(format!("topic '{}' has no partition", topic.name));
-        let partition_group = partition_group.ok_or_else(none)?;
-        let vhost = vhost.to_owned();
-        self.put_queue(Queue { vhost, name, spec, topic: topic.id, partition_group, made_topic });
-        Ok(true)
-    }
-
-    fn put_queue(&mut self, queue: Queue) {
-        self.record_change(queue.partition_group);
-        self.note_stream(&queue, true);
-        let topology = Arc::make_mut(&mut self.topology);
-        let queue = Arc::new(queue);
-        let other = topology.by_topic.get(&queue.topic);
-        check!(other.is_none(), TopologyWhole, "{other:?} has the topic of {}", queue.name);
-        topology.by_topic.insert(queue.topic, queue.clone());
-        if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {
-            vhost.put_queue(queue);
-        }
-    }
-
     /// Whether declaring this queue would make it of a topic that exists.
     pub fn would_take_topic(&self, vhost: &str, queue: &str) -> bool {
         let is_new = self.topology.vhost(vhost).is_some_and(|known| known.queue(queue).is_none());
         is_new && is_topic_name(vhost, queue) && self.topic(queue).is_some()
     }
+}
 
-    /// The topic that the queue gets, and whether it was made for it.
-    fn topic_for(
-        &mut self,
-        vhost: &str,
-        queue: &str,
-        id: TopicId,
-        spec: &QueueSpec,
-        terms: &Terms,
-    ) -> Result<(bool, Arc<Topic>), TopologyError> {
-        let own = is_topic_name(vhost, queue);
-        if let Some(topic) = self.topic(queue).filter(|_| own) {
-            return self.check_topic(topic).map(|()| (false, topic.clone()));
-        }
-        match self.make_topic(topic_name(vhost, queue), id, spec, terms) {
-            // Topic names that differ only in '.' and '_' collide, but such queue names must both work.
-            Err(error) if own && error.code == Code::InvalidTopic => {
-                self.make_topic(derived_topic_name(vhost, queue), id, spec, terms)
-            }
-            made => made,
-        }
-        .map(|topic| (true, topic))
-        .map_err(|error| TopologyError::Limit(format!("queue '{queue}' in vhost '{vhost}': {error}")))
+pub(super) fn declare_queue(
+    image: &mut Image,
+    vhost: &str,
+    new: NewQueue,
+    terms: &Terms,
+) -> Result<bool, TopologyError> {
+    let NewQueue { name, spec, topic, server_named } = new;
+    let known = image.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
+    if let Some(queue) = known.queue(&name) {
+        return queue.spec.check_same(&spec, &name, vhost).map(|()| false);
     }
+    check_name(&name)?;
+    if name.is_empty() {
+        return Err(TopologyError::Precondition("a queue needs a name".to_owned()));
+    }
+    if !server_named {
+        check_reserved(EntityKind::Queue, &name, vhost)?;
+    }
+    if size_of(&spec.as_declared()) > limits::ARGUMENT_BYTES_MAX {
+        return Err(TopologyError::Limit(format!("the arguments exceed {} bytes", limits::ARGUMENT_BYTES_MAX)));
+    }
+    // A declaration is retried after a lost reply. The retry must not bring back a queue that was deleted since.
+    if image.was_deleted(topic) {
+        return Ok(false);
+    }
+    if let Some(limit) = image.quotas().vhost_limit(vhost, QuotaKey::MaxQueues)
+        && known.queues.len() as u64 >= limit
+    {
+        let why = format!("cannot declare queue '{name}': queue limit in vhost '{vhost}' ({limit}) is reached");
+        return Err(TopologyError::Precondition(why));
+    }
+    let spec = known.metadata.typed(spec);
+    let (made_topic, topic) = topic_for(image, vhost, &name, topic, &spec, terms)?;
+    let partition_group = topic.partitions.first().map(|partition| partition.group);
+    let none = || TopologyError::Precondition(format!("topic '{}' has no partition", topic.name));
+    let partition_group = partition_group.ok_or_else(none)?;
+    let vhost = vhost.to_owned();
+    put_queue(image, Queue { vhost, name, spec, topic: topic.id, partition_group, made_topic });
+    Ok(true)
+}
 
-    /// Checks that an existing topic can hold a queue.
-    fn check_topic(&self, topic: &Topic) -> Result<(), TopologyError> {
-        let name = &topic.name;
-        if topic.partitions.len() != 1 {
-            let count = topic.partitions.len();
-            let why =
-                format!("topic '{name}' has {count} partitions: only a topic with a single partition can be a queue");
-            return Err(TopologyError::Precondition(why));
-        }
-        match self.queue_of_topic(topic.id) {
-            Some(other) => {
-                Err(TopologyError::Precondition(format!("topic '{name}' belongs to queue '{}'", other.name)))
-            }
-            None => Ok(()),
-        }
+fn put_queue(image: &mut Image, queue: Queue) {
+    image.record_change(queue.partition_group);
+    streams::note_stream(image, &queue, true);
+    let topology = Arc::make_mut(&mut image.topology);
+    let queue = Arc::new(queue);
+    let other = topology.by_topic.get(&queue.topic);
+    check!(other.is_none(), TopologyWhole, "{other:?} has the topic of {}", queue.name);
+    topology.by_topic.insert(queue.topic, queue.clone());
+    if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {
+        vhost.put_queue(queue);
     }
+}
 
-    /// An exclusive queue ends with its connection, so its only replica is on that connection's node.
-    fn make_topic(&mut self, name: String, id: TopicId, spec: &QueueSpec, terms: &Terms) -> Result<Arc<Topic>, Error> {
-        let mut topic = NewTopic::named(name, id);
-        if spec.stream.is_some() {
-            topic.configs.extend(TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        }
-        let here = spec.exclusive.map(|owner| owner.node);
-        match here.filter(|node| self.nodes.contains_key(node) && self.duty(*node) != Some(Duty::Leaving)) {
-            Some(node) => drop(topic.assignments.insert(0, vec![node])),
-            None => topic.partitions = 1,
-        }
-        let create = CreateTopics { topics: vec![topic], validate_only: false, auto: false };
-        self.create_topics(create, terms).into_iter().next().transpose()?;
-        let lost = || Error::new(Code::InvalidRequest, "the topic was not created");
-        self.topic_by_id(id).cloned().ok_or_else(lost)
+/// The topic that the queue gets, and whether it was made for it.
+fn topic_for(
+    image: &mut Image,
+    vhost: &str,
+    queue: &str,
+    id: TopicId,
+    spec: &QueueSpec,
+    terms: &Terms,
+) -> Result<(bool, Arc<Topic>), TopologyError> {
+    let own = is_topic_name(vhost, queue);
+    if let Some(topic) = image.topic(queue).filter(|_| own) {
+        return check_topic(image, topic).map(|()| (false, topic.clone()));
     }
+    match make_topic(image, topic_name(vhost, queue), id, spec, terms) {
+        // Topic names that differ only in '.' and '_' collide, but such queue names must both work.
+        Err(error) if own && error.code == Code::InvalidTopic => {
+            make_topic(image, derived_topic_name(vhost, queue), id, spec, terms)
+        }
+        made => made,
+    }
+    .map(|topic| (true, topic))
+    .map_err(|error| TopologyError::Limit(format!("queue '{queue}' in vhost '{vhost}': {error}")))
+}
 
-    /// If a topic is given, a later queue of the same name is not deleted.
-    pub(super) fn delete_queue(
-        &mut self,
-        vhost: &str,
-        name: &str,
-        topic: Option<TopicId>,
-    ) -> Result<bool, TopologyError> {
-        let none = |kind| TopologyError::none(kind, name, vhost);
-        let known = self.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
-        let queue = known.queue(name).filter(|queue| topic.is_none_or(|topic| topic == queue.topic));
-        let queue = queue.cloned().ok_or_else(|| none(EntityKind::Queue))?;
-        let made = self.topic_by_id(queue.topic).filter(|_| queue.made_topic).cloned();
-        self.forget_queue(&queue);
-        if let Some(topic) = made {
-            self.remove_topic(&topic);
-        }
-        Ok(true)
+/// Checks that an existing topic can hold a queue.
+fn check_topic(image: &Image, topic: &Topic) -> Result<(), TopologyError> {
+    let name = &topic.name;
+    if topic.partitions.len() != 1 {
+        let count = topic.partitions.len();
+        let why = format!("topic '{name}' has {count} partitions: only a topic with a single partition can be a queue");
+        return Err(TopologyError::Precondition(why));
     }
+    match image.queue_of_topic(topic.id) {
+        Some(other) => Err(TopologyError::Precondition(format!("topic '{name}' belongs to queue '{}'", other.name))),
+        None => Ok(()),
+    }
+}
 
-    /// Removes a queue and its bindings, but not its topic.
-    fn forget_queue(&mut self, queue: &Queue) {
-        self.record_change(queue.partition_group);
-        self.note_stream(queue, false);
-        let topology = Arc::make_mut(&mut self.topology);
-        topology.by_topic.remove(&queue.topic);
-        if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {
-            vhost.remove(Destination::Queue(queue.name.clone()));
-        }
+/// An exclusive queue ends with its connection, so its only replica is on that connection's node.
+fn make_topic(
+    image: &mut Image,
+    name: String,
+    id: TopicId,
+    spec: &QueueSpec,
+    terms: &Terms,
+) -> Result<Arc<Topic>, Error> {
+    let mut topic = NewTopic::named(name, id);
+    if spec.stream.is_some() {
+        topic.configs.extend(TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
+    let here = spec.exclusive.map(|owner| owner.node);
+    match here.filter(|node| image.nodes.contains_key(node) && image.duty(*node) != Some(Duty::Leaving)) {
+        Some(node) => drop(topic.assignments.insert(0, vec![node])),
+        None => topic.partitions = 1,
+    }
+    let create = CreateTopics { topics: vec![topic], validate_only: false, auto: false };
+    topics::create_topics(image, create, terms).into_iter().next().transpose()?;
+    let lost = || Error::new(Code::InvalidRequest, "the topic was not created");
+    image.topic_by_id(id).cloned().ok_or_else(lost)
+}
 
-    /// Removes the queue of a topic that is being deleted.
-    pub(in crate::controller) fn forget_queue_of(&mut self, topic: TopicId) {
-        if let Some(queue) = self.queue_of_topic(topic).cloned() {
-            self.forget_queue(&queue);
-            self.check_topology(&queue.vhost);
-        }
+/// If a topic is given, a later queue of the same name is not deleted.
+pub(super) fn delete_queue(
+    image: &mut Image,
+    vhost: &str,
+    name: &str,
+    topic: Option<TopicId>,
+) -> Result<bool, TopologyError> {
+    let none = |kind| TopologyError::none(kind, name, vhost);
+    let known = image.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
+    let queue = known.queue(name).filter(|queue| topic.is_none_or(|topic| topic == queue.topic));
+    let queue = queue.cloned().ok_or_else(|| none(EntityKind::Queue))?;
+    let made = image.topic_by_id(queue.topic).filter(|_| queue.made_topic).cloned();
+    forget_queue(image, &queue);
+    if let Some(topic) = made {
+        image.remove_topic(&topic);
     }
+    Ok(true)
+}
 
-    pub(super) fn drop_owned(&mut self, vhost: &str, node: NodeId, but: Option<u64>) -> Result<bool, TopologyError> {
-        let known = self.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
-        let ended = known.exclusive.sets().iter().filter(|((owner, boot), _)| *owner == node && but != Some(*boot));
-        // In the order of their names: the image remembers in which order topics were deleted.
-        let gone: BTreeSet<String> = ended.flat_map(|(_, names)| names).cloned().collect();
-        for name in &gone {
-            self.delete_queue(vhost, name, None)?;
-        }
-        Ok(!gone.is_empty())
+/// Removes a queue and its bindings, but not its topic.
+fn forget_queue(image: &mut Image, queue: &Queue) {
+    image.record_change(queue.partition_group);
+    streams::note_stream(image, queue, false);
+    let topology = Arc::make_mut(&mut image.topology);
+    topology.by_topic.remove(&queue.topic);
+    if let Ok(vhost) = topology.vhost_mut(&queue.vhost) {
+        vhost.remove(Destination::Queue(queue.name.clone()));
     }
+}
+
+/// Removes the queue of a topic that is being deleted.
+pub(in crate::controller) fn forget_queue_of(image: &mut Image, topic: TopicId) {
+    if let Some(queue) = image.queue_of_topic(topic).cloned() {
+        forget_queue(image, &queue);
+        topology::check_topology(image, &queue.vhost);
+    }
+}
+
+pub(super) fn drop_owned(
+    image: &mut Image,
+    vhost: &str,
+    node: NodeId,
+    but: Option<u64>,
+) -> Result<bool, TopologyError> {
+    let known = image.topology.vhost(vhost).ok_or_else(|| TopologyError::none(EntityKind::Vhost, vhost, vhost))?;
+    let ended = known.exclusive.sets().iter().filter(|((owner, boot), _)| *owner == node && but != Some(*boot));
+    // In the order of their names: the image remembers in which order topics were deleted.
+    let gone: BTreeSet<String> = ended.flat_map(|(_, names)| names).cloned().collect();
+    for name in &gone {
+        delete_queue(image, vhost, name, None)?;
+    }
+    Ok(!gone.is_empty())
 }
 
 /// A queue has one partition for ever.

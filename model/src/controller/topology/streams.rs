@@ -13,6 +13,7 @@ use super::{
 };
 use crate::controller::placement::Terms;
 use crate::controller::sections::Sections;
+use crate::controller::topology::queues;
 use crate::controller::{Image, Topic};
 use crate::exchange::{ArgValue, Args};
 use crate::ids::{PartitionIndex, TopicId};
@@ -98,20 +99,26 @@ impl Sections {
     }
 }
 
-impl Image {
-    pub fn streams_enabled(&self) -> bool {
-        self.settings.sections.streams_enabled
-    }
+/// Finds the streams of an image, and decides whether a declaration means a stream or an ordinary queue.
+#[derive(Clone, Copy)]
+pub struct StreamCatalog<'a> {
+    pub(super) image: &'a Image,
+}
 
-    /// Tells whether the switch has changed.
-    pub(in crate::controller) fn switch_streams(&mut self, switch: StreamSwitch) -> bool {
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        std::mem::replace(&mut sections.streams_enabled, switch.enabled) != switch.enabled
+impl Image {
+    pub fn streams(&self) -> StreamCatalog<'_> {
+        StreamCatalog { image: self }
+    }
+}
+
+impl StreamCatalog<'_> {
+    pub fn streams_enabled(self) -> bool {
+        self.image.settings.sections.streams_enabled
     }
 
     /// Whether a declaration names the type `stream`, or gets it from its virtual host.
-    pub fn has_stream_type(&self, vhost: &str, spec: &QueueSpec) -> bool {
-        let typed = self.topology.vhost(vhost).map(|known| known.metadata.typed(spec.clone()));
+    pub fn has_stream_type(self, vhost: &str, spec: &QueueSpec) -> bool {
+        let typed = self.image.topology.vhost(vhost).map(|known| known.metadata.typed(spec.clone()));
         typed.as_ref().unwrap_or(spec).arguments.queue_type.as_deref() == Some(TYPE)
     }
 
@@ -119,7 +126,7 @@ impl Image {
     ///
     /// # Errors
     /// The change has a flag or an argument that a stream cannot honour.
-    pub fn with_streams(&self, vhost: &str, change: TopologyChange) -> Result<TopologyChange, TopologyError> {
+    pub fn with_streams(self, vhost: &str, change: TopologyChange) -> Result<TopologyChange, TopologyError> {
         match change {
             TopologyChange::DeclareQueueAs(mut queue, mut declared) if self.means_stream(vhost, &queue) => {
                 check_stream(vhost, &queue, &declared)?;
@@ -138,38 +145,49 @@ impl Image {
         }
     }
 
-    fn means_stream(&self, vhost: &str, new: &NewQueue) -> bool {
-        let known = self.topology.vhost(vhost).and_then(|known| known.queue(&new.name));
+    fn means_stream(self, vhost: &str, new: &NewQueue) -> bool {
+        let known = self.image.topology.vhost(vhost).and_then(|known| known.queue(&new.name));
         known.map_or(self.streams_enabled(), |known| known.is_stream()) && self.has_stream_type(vhost, &new.spec)
     }
+}
 
-    pub(super) fn declare_stream(&mut self, vhost: &str, new: NewStream, terms: &Terms) -> Result<bool, TopologyError> {
-        let NewStream { queue, declared, origin, may_take_topic } = new;
-        if !may_take_topic && self.would_take_topic(vhost, &queue.name) {
-            return Err(TopologyError::AccessRefused(format!("topic '{}' exists already", queue.name)));
-        }
-        let known = self.topology.vhost(vhost).and_then(|known| known.queue(&queue.name));
-        if let Some(has) = known.filter(|known| known.is_stream()).map(|known| known.spec.as_declared())
-            && has.get(MAX_AGE) != declared.get(MAX_AGE)
-        {
-            let [has, wants] = [&has, &declared].map(|args| quoted(args.get(MAX_AGE)));
-            return Err(TopologyError::not_equal(EntityKind::Queue, &queue.name, vhost, MAX_AGE, has, wants));
-        }
+/// Tells whether the switch has changed.
+pub(in crate::controller) fn switch_streams(image: &mut Image, switch: StreamSwitch) -> bool {
+    let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
+    std::mem::replace(&mut sections.streams_enabled, switch.enabled) != switch.enabled
+}
 
-        let spec = QueueSpec { declared: Some(declared), stream: Some(origin), ..queue.spec };
-        self.declare_queue(vhost, NewQueue { spec, ..queue }, terms)
+pub(super) fn declare_stream(
+    image: &mut Image,
+    vhost: &str,
+    new: NewStream,
+    terms: &Terms,
+) -> Result<bool, TopologyError> {
+    let NewStream { queue, declared, origin, may_take_topic } = new;
+    if !may_take_topic && image.would_take_topic(vhost, &queue.name) {
+        return Err(TopologyError::AccessRefused(format!("topic '{}' exists already", queue.name)));
+    }
+    let known = image.topology.vhost(vhost).and_then(|known| known.queue(&queue.name));
+    if let Some(has) = known.filter(|known| known.is_stream()).map(|known| known.spec.as_declared())
+        && has.get(MAX_AGE) != declared.get(MAX_AGE)
+    {
+        let [has, wants] = [&has, &declared].map(|args| quoted(args.get(MAX_AGE)));
+        return Err(TopologyError::not_equal(EntityKind::Queue, &queue.name, vhost, MAX_AGE, has, wants));
     }
 
-    /// Keeps the sections in step with a queue that comes or goes.
-    pub(super) fn note_stream(&mut self, queue: &Queue, exists: bool) {
-        let Some(origin) = queue.spec.stream else { return };
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        let streams = Arc::make_mut(&mut sections.streams);
-        if exists {
-            streams.insert(queue.partition_group.0, origin);
-        } else {
-            streams.remove(&queue.partition_group.0);
-            Arc::make_mut(&mut sections.subject_streams).remove(&queue.partition_group.0);
-        }
+    let spec = QueueSpec { declared: Some(declared), stream: Some(origin), ..queue.spec };
+    queues::declare_queue(image, vhost, NewQueue { spec, ..queue }, terms)
+}
+
+/// Keeps the sections in step with a queue that comes or goes.
+pub(super) fn note_stream(image: &mut Image, queue: &Queue, exists: bool) {
+    let Some(origin) = queue.spec.stream else { return };
+    let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
+    let streams = Arc::make_mut(&mut sections.streams);
+    if exists {
+        streams.insert(queue.partition_group.0, origin);
+    } else {
+        streams.remove(&queue.partition_group.0);
+        Arc::make_mut(&mut sections.subject_streams).remove(&queue.partition_group.0);
     }
 }

@@ -10,7 +10,9 @@ use super::{Origin, Queue, QueueSpec, SubjectStream, TopologyError};
 use crate::controller::image::Configs;
 use crate::controller::internal::STRINGS_TOPIC;
 use crate::controller::placement::{Loads, Terms};
-use crate::controller::{Image, NewTopic};
+use crate::controller::topology::streams::StreamCatalog;
+use crate::controller::topology::{streams, subjects};
+use crate::controller::{Image, NewTopic, topics};
 use crate::ids::TopicId;
 use crate::stream::StreamLimits;
 
@@ -26,62 +28,63 @@ pub struct PutStrings {
     pub replaces: Option<(TopicId, u64)>,
 }
 
-impl Image {
+impl<'a> StreamCatalog<'a> {
     /// The stream that holds Redis' strings, once it is made.
-    pub fn strings(&self) -> Option<&Arc<Queue>> {
-        self.queue_of_topic(self.any_topic(STRINGS_TOPIC)?.id)
+    pub fn strings(self) -> Option<&'a Arc<Queue>> {
+        self.image.queue_of_topic(self.image.any_topic(STRINGS_TOPIC)?.id)
+    }
+}
+
+pub(super) fn put_strings(image: &mut Image, put: PutStrings, terms: &Terms) -> Result<bool, TopologyError> {
+    let PutStrings { topic, limits, configs, replaces } = put;
+    let known =
+        image.streams().strings().and_then(|log| Some((log.topic, image.streams().subject_stream(log)?.limits)));
+    if known == Some((topic, limits)) {
+        return Ok(false);
     }
 
-    pub(super) fn put_strings(&mut self, put: PutStrings, terms: &Terms) -> Result<bool, TopologyError> {
-        let PutStrings { topic, limits, configs, replaces } = put;
-        let known = self.strings().and_then(|log| Some((log.topic, self.subject_stream(log)?.limits)));
-        if known == Some((topic, limits)) {
-            return Ok(false);
+    let follows = known.is_some_and(|(id, before)| id == topic && before.version + 1 == limits.version);
+    if !follows {
+        let is_free = known.is_none_or(|(id, before)| replaces == Some((id, before.version)) && before.is_sealed);
+        if !is_free || limits.version != 1 || image.made(topic).is_some() {
+            return Err(TopologyError::Precondition("the log of Redis' strings was changed meanwhile".to_owned()));
         }
-
-        let follows = known.is_some_and(|(id, before)| id == topic && before.version + 1 == limits.version);
-        if !follows {
-            let is_free = known.is_none_or(|(id, before)| replaces == Some((id, before.version)) && before.is_sealed);
-            if !is_free || limits.version != 1 || self.made(topic).is_some() {
-                return Err(TopologyError::Precondition("the log of Redis' strings was changed meanwhile".to_owned()));
-            }
-            self.make_strings(NewTopic { partitions: 1, configs, ..NewTopic::named(STRINGS_TOPIC, topic) }, terms)?;
-        }
-
-        let Some(group) = self.strings().map(|log| log.partition_group) else { return Ok(false) };
-        self.put_rules(group, SubjectStream { limits, ..SubjectStream::default() });
-        Ok(true)
+        make_strings(image, NewTopic { partitions: 1, configs, ..NewTopic::named(STRINGS_TOPIC, topic) }, terms)?;
     }
 
-    /// The old log stays if the new one finds no nodes.
-    fn make_strings(&mut self, new: NewTopic, terms: &Terms) -> Result<(), TopologyError> {
-        let mut draft = self.clone();
-        if let Some(old) = self.any_topic(STRINGS_TOPIC) {
-            draft.remove_topic(old);
-        }
-        let mut loads = Loads::of(&draft, terms);
-        let made = draft.add_topic(new, &mut loads);
-        made.map_err(|error| TopologyError::Limit(format!("the log of Redis strings: {error}")))?;
+    let Some(group) = image.streams().strings().map(|log| log.partition_group) else { return Ok(false) };
+    subjects::put_rules(image, group, SubjectStream { limits, ..SubjectStream::default() });
+    Ok(true)
+}
 
-        if let Some(log) = draft.index_strings() {
-            draft.note_stream(&log, true);
-        }
-        *self = draft;
-        Ok(())
+/// The old log stays if the new one finds no nodes.
+fn make_strings(image: &mut Image, new: NewTopic, terms: &Terms) -> Result<(), TopologyError> {
+    let mut draft = image.clone();
+    if let Some(old) = image.any_topic(STRINGS_TOPIC) {
+        draft.remove_topic(old);
     }
+    let mut loads = Loads::of(&draft, terms);
+    let made = topics::add_topic(&mut draft, new, &mut loads);
+    made.map_err(|error| TopologyError::Limit(format!("the log of Redis strings: {error}")))?;
 
-    /// Derives the stream from its topic, since a snapshot holds only the streams of virtual hosts.
-    pub(in crate::controller) fn index_strings(&mut self) -> Option<Arc<Queue>> {
-        let topic = self.any_topic(STRINGS_TOPIC)?;
-        let log = Arc::new(Queue {
-            vhost: String::new(),
-            name: STRINGS_TOPIC.to_owned(),
-            spec: QueueSpec { durable: true, stream: Some(Origin::RedisStrings), ..QueueSpec::default() },
-            topic: topic.id,
-            partition_group: topic.partitions.first()?.group,
-            made_topic: true,
-        });
-        Arc::make_mut(&mut self.topology).by_topic.insert(log.topic, log.clone());
-        Some(log)
+    if let Some(log) = index_strings(&mut draft) {
+        streams::note_stream(&mut draft, &log, true);
     }
+    *image = draft;
+    Ok(())
+}
+
+/// Derives the stream from its topic, since a snapshot holds only the streams of virtual hosts.
+pub(in crate::controller) fn index_strings(image: &mut Image) -> Option<Arc<Queue>> {
+    let topic = image.any_topic(STRINGS_TOPIC)?;
+    let log = Arc::new(Queue {
+        vhost: String::new(),
+        name: STRINGS_TOPIC.to_owned(),
+        spec: QueueSpec { durable: true, stream: Some(Origin::RedisStrings), ..QueueSpec::default() },
+        topic: topic.id,
+        partition_group: topic.partitions.first()?.group,
+        made_topic: true,
+    });
+    Arc::make_mut(&mut image.topology).by_topic.insert(log.topic, log.clone());
+    Some(log)
 }

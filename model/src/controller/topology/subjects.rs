@@ -10,6 +10,8 @@ use super::name::check_name;
 use super::{ExchangeSpec, NewStream, Origin, Queue, TopologyError, Vhost};
 use crate::controller::Image;
 use crate::controller::placement::Terms;
+use crate::controller::topology::streams;
+use crate::controller::topology::streams::StreamCatalog;
 use crate::exchange::{Args, Binding, Destination, ExchangeKind};
 use crate::ids::{GroupId, TopicId};
 use crate::stream::StreamLimits;
@@ -86,87 +88,36 @@ impl Vhost {
     }
 }
 
-impl Image {
-    pub fn subject_stream(&self, queue: &Queue) -> Option<&Arc<SubjectStream>> {
-        self.settings.sections.subject_streams.get(&queue.partition_group.0)
+impl<'a> StreamCatalog<'a> {
+    pub fn subject_stream(self, queue: &Queue) -> Option<&'a Arc<SubjectStream>> {
+        self.image.settings.sections.subject_streams.get(&queue.partition_group.0)
     }
 
     /// The streams of a virtual host that listen to subjects, by name.
-    pub fn subject_streams(&self, vhost: &str) -> impl Iterator<Item = (&Arc<Queue>, &Arc<SubjectStream>)> {
-        let queues = self.topology.vhost(vhost).into_iter().flat_map(|vhost| vhost.queues.values());
-        queues.filter_map(|queue| Some((queue, self.subject_stream(queue)?)))
+    pub fn subject_streams(self, vhost: &str) -> impl Iterator<Item = (&'a Arc<Queue>, &'a Arc<SubjectStream>)> {
+        let queues = self.image.topology.vhost(vhost).into_iter().flat_map(|vhost| vhost.queues.values());
+        queues.filter_map(move |queue| Some((queue, self.subject_stream(queue)?)))
     }
 
     /// Another stream that listens to one of the subjects of `put`.
-    pub fn overlapping(&self, vhost: &str, put: &PutStream) -> Option<&Arc<Queue>> {
+    pub fn overlapping(self, vhost: &str, put: &PutStream) -> Option<&'a Arc<Queue>> {
         let is_wanted = |known: &String| put.stream.subjects.iter().any(|wanted| subject::overlap(known, wanted));
         let mut others = self.subject_streams(vhost).filter(|(queue, _)| queue.name != put.name);
         others.find(|(_, other)| other.subjects.iter().any(is_wanted)).map(|(queue, _)| queue)
     }
 
-    pub(super) fn put_stream(&mut self, vhost: &str, put: PutStream, terms: &Terms) -> Result<bool, TopologyError> {
-        let known = self.topology.vhost(vhost).and_then(|vhost| vhost.queue(&put.name)).cloned();
-        let before = known.as_ref().filter(|known| known.topic == put.topic).and_then(|it| self.subject_stream(it));
-        let before = before.cloned();
-        if before.as_deref() == Some(&put.stream) {
-            return Ok(false);
-        }
-        let version = if known.is_some() { before.as_ref().map(|before| before.limits.version) } else { Some(0) };
-        if version.map(|version| version + 1) != Some(put.stream.limits.version) {
-            return Err(TopologyError::Precondition(format!(
-                "stream '{}' already exists, or was changed concurrently",
-                put.name
-            )));
-        }
-        self.check_subjects(vhost, &put)?;
-
-        if known.is_none() {
-            self.declare_stream(vhost, NewStream::of_own_topic(&put.name, put.topic, Origin::Nats), terms)?;
-        }
-        let within = Arc::make_mut(&mut self.topology).vhost_mut(vhost)?;
-        // The stream of a repeated command may have been deleted since.
-        let Some(group) = within.queue(&put.name).map(|queue| queue.partition_group) else { return Ok(false) };
-        within.add_subjects_exchange();
-        before.iter().flat_map(|before| before.bindings(&put.name)).for_each(|binding| _ = within.unbind(&binding));
-        put.stream.bindings(&put.name).for_each(|binding| _ = within.bind(&binding));
-
-        self.put_rules(group, put.stream);
-        Ok(true)
-    }
-
-    pub(super) fn put_rules(&mut self, group: GroupId, rules: SubjectStream) {
-        self.record_change(group);
-        let sections = Arc::make_mut(&mut Arc::make_mut(&mut self.settings).sections);
-        Arc::make_mut(&mut sections.subject_streams).insert(group.0, Arc::new(rules));
-    }
-
-    fn check_subjects(&self, vhost: &str, put: &PutStream) -> Result<(), TopologyError> {
-        put.stream.bindings(&put.name).try_for_each(|binding| check_name(&binding.key))?;
-        if let Some(other) = self.overlapping(vhost, put) {
-            return Err(TopologyError::Precondition(format!("subjects overlap with those of stream '{}'", other.name)));
-        }
-        let bindings = self.topology.vhost(vhost).map_or(0, |vhost| vhost.bindings.len());
-        if bindings + put.stream.subjects.len() > limits::BINDINGS_MAX {
-            return Err(TopologyError::Limit(format!(
-                "the vhost has reached its limit of {} bindings",
-                limits::BINDINGS_MAX
-            )));
-        }
-        Ok(())
-    }
-
     /// The subject that a binding stands for, as NATS writes it.
-    pub fn subject_of(&self, vhost: &str, binding: &Binding) -> Option<&str> {
+    pub fn subject_of(self, vhost: &str, binding: &Binding) -> Option<&'a str> {
         let Destination::Queue(name) = &binding.destination else { return None };
-        let queue = self.topology.vhost(vhost)?.queue(name).filter(|_| binding.source == SUBJECTS_EXCHANGE)?;
+        let queue = self.image.topology.vhost(vhost)?.queue(name).filter(|_| binding.source == SUBJECTS_EXCHANGE)?;
         let mut subjects = self.subject_stream(queue)?.subjects.iter().map(String::as_str);
         subjects.find(|pattern| subject::binding_key(pattern) == binding.key)
     }
 
     /// Refuses a binding or an unbinding that would change the subjects of a stream.
-    pub fn check_not_subject(&self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
+    pub fn check_not_subject(self, vhost: &str, binding: &Binding) -> Result<(), TopologyError> {
         let Destination::Queue(name) = &binding.destination else { return Ok(()) };
-        let queue = self.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
+        let queue = self.image.topology.vhost(vhost).and_then(|vhost| vhost.queue(name));
         if binding.source == SUBJECTS_EXCHANGE && queue.is_some_and(|queue| self.subject_stream(queue).is_some()) {
             return Err(TopologyError::AccessRefused(format!(
                 "only NATS clients can change the subjects of stream '{name}'"
@@ -174,4 +125,56 @@ impl Image {
         }
         Ok(())
     }
+}
+
+pub(super) fn put_stream(image: &mut Image, vhost: &str, put: PutStream, terms: &Terms) -> Result<bool, TopologyError> {
+    let known = image.topology.vhost(vhost).and_then(|vhost| vhost.queue(&put.name)).cloned();
+    let before =
+        known.as_ref().filter(|known| known.topic == put.topic).and_then(|it| image.streams().subject_stream(it));
+    let before = before.cloned();
+    if before.as_deref() == Some(&put.stream) {
+        return Ok(false);
+    }
+    let version = if known.is_some() { before.as_ref().map(|before| before.limits.version) } else { Some(0) };
+    if version.map(|version| version + 1) != Some(put.stream.limits.version) {
+        return Err(TopologyError::Precondition(format!(
+            "stream '{}' already exists, or was changed concurrently",
+            put.name
+        )));
+    }
+    check_subjects(image, vhost, &put)?;
+
+    if known.is_none() {
+        streams::declare_stream(image, vhost, NewStream::of_own_topic(&put.name, put.topic, Origin::Nats), terms)?;
+    }
+    let within = Arc::make_mut(&mut image.topology).vhost_mut(vhost)?;
+    // The stream of a repeated command may have been deleted since.
+    let Some(group) = within.queue(&put.name).map(|queue| queue.partition_group) else { return Ok(false) };
+    within.add_subjects_exchange();
+    before.iter().flat_map(|before| before.bindings(&put.name)).for_each(|binding| _ = within.unbind(&binding));
+    put.stream.bindings(&put.name).for_each(|binding| _ = within.bind(&binding));
+
+    put_rules(image, group, put.stream);
+    Ok(true)
+}
+
+pub(super) fn put_rules(image: &mut Image, group: GroupId, rules: SubjectStream) {
+    image.record_change(group);
+    let sections = Arc::make_mut(&mut Arc::make_mut(&mut image.settings).sections);
+    Arc::make_mut(&mut sections.subject_streams).insert(group.0, Arc::new(rules));
+}
+
+fn check_subjects(image: &Image, vhost: &str, put: &PutStream) -> Result<(), TopologyError> {
+    put.stream.bindings(&put.name).try_for_each(|binding| check_name(&binding.key))?;
+    if let Some(other) = image.streams().overlapping(vhost, put) {
+        return Err(TopologyError::Precondition(format!("subjects overlap with those of stream '{}'", other.name)));
+    }
+    let bindings = image.topology.vhost(vhost).map_or(0, |vhost| vhost.bindings.len());
+    if bindings + put.stream.subjects.len() > limits::BINDINGS_MAX {
+        return Err(TopologyError::Limit(format!(
+            "the vhost has reached its limit of {} bindings",
+            limits::BINDINGS_MAX
+        )));
+    }
+    Ok(())
 }

@@ -71,7 +71,7 @@ impl Ends {
 }
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let vhosts = rooms.queues.vhosts().into_iter().filter(|vhost| scope.has(vhost));
+    let vhosts = rooms.queues.topology().vhosts().into_iter().filter(|vhost| scope.has(vhost));
     views(vhosts.flat_map(|vhost| select(&rooms, &vhost, None, None)))
 }
 
@@ -109,7 +109,7 @@ pub async fn bind(
     let key = fields.text("routing_key")?.unwrap_or_default();
     let binding = BindingReport { key, arguments: fields.table("arguments")?, ..ends.binding()? };
     let location = format!("{}/{}", escaped(&binding.destination), escaped(&properties_key(&binding)));
-    rooms.queues.bind(&caller, &ends.vhost, binding.into()).await?;
+    rooms.queues.topology().bind(&caller, &ends.vhost, binding.into()).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, location.replace("%7E", "~"))]).into_response())
 }
 
@@ -118,7 +118,7 @@ pub async fn unbind(
     Extension(caller): Extension<Caller>,
     Path(ends): Path<Ends>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.unbind(&caller, &ends.vhost, ends.one(&rooms)?.into()).await?;
+    rooms.queues.topology().unbind(&caller, &ends.vhost, ends.one(&rooms)?.into()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

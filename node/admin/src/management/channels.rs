@@ -56,7 +56,10 @@ pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
 }
 
 fn of_live_nodes(rooms: &Rooms, rows: Vec<Value>) -> GatheredJson<Value> {
-    GatheredJson(Gathered { rows, lacks: rooms.cluster.lacking_clients(|node| rooms.is_alive(node)) })
+    GatheredJson(Gathered {
+        rows,
+        lacks: rooms.cluster.connections().missing_nodes_warning(|node| rooms.is_alive(node)),
+    })
 }
 
 fn each(all: &Channels) -> impl Iterator<Item = (&ConnectionReport, &ChannelReport)> {
@@ -102,7 +105,7 @@ fn consumer_views(
         for (tag, consumer) in &channel.consumers {
             let topic = image.partition_of_group(consumer.queue);
             let Some(queue) = topic.and_then(|(topic, _)| image.queue_of_topic(topic.id)) else { continue };
-            let rules = rooms.queues.rules(queue).arguments;
+            let rules = rooms.queues.topology().rules(queue).arguments;
             let key = ConsumerKey { gateway: connection.node, number: consumer.number };
             let status = match rules.single_active_consumer {
                 false => "up",

@@ -22,19 +22,20 @@ pub async fn of_user(State(rooms): State<Rooms>, scope: Scope, Path(user): Path<
 }
 
 async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> GatheredJson<Value> {
-    let (all, blocked) = tokio::join!(rooms.cluster.gather_connections(), rooms.cluster.blocked_connections());
+    let (all, blocked) = tokio::join!(rooms.cluster.connections().gather_amqp(), rooms.cluster.connections().blocked());
     let rows = all.rows.iter().filter(is_wanted).map(|connection| view(connection, blocked.as_ref())).collect();
     GatheredJson(Gathered { rows, lacks: all.lacks })
 }
 
 pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    Ok(Json(view(&find(&rooms, &scope, &name).await?, rooms.cluster.blocked_connections().await.as_ref())))
+    Ok(Json(view(&find(&rooms, &scope, &name).await?, rooms.cluster.connections().blocked().await.as_ref())))
 }
 
 pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<ConnectionReport, ApiError> {
     rooms
         .cluster
         .connections()
+        .list_amqp()
         .await
         .into_iter()
         .find(|connection| connection.name == name && scope.has(&connection.vhost))
@@ -58,7 +59,7 @@ pub async fn close_of_user(
     headers: HeaderMap,
 ) -> Result<StatusCode, ApiError> {
     let cluster = rooms.cluster.operated_by(&caller)?;
-    for connection in rooms.cluster.connections().await {
+    for connection in rooms.cluster.connections().list_amqp().await {
         if connection.user == user {
             cluster.close_connection(&connection.name, reason(&headers)).await;
         }

@@ -30,7 +30,7 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
     let users = if has_users { users::definitions(&rooms) } else { json!([]) };
     let grants = |of| if has_users { Which::default().views(&rooms, of) } else { Vec::new() };
 
-    let mut queues = rooms.queues.queue_declarations();
+    let mut queues = rooms.queues.reports().queue_declarations();
     let image = rooms.image();
     let vhosts = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
     let logs =
@@ -40,7 +40,7 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
     queues.retain(|queue| scope.has(&queue.vhost) && !own.contains_key(&(&queue.vhost, &queue.name)));
     let exported: BTreeSet<_> = queues.iter().map(|queue| (&queue.vhost, &queue.name)).collect();
 
-    let mut exchanges = rooms.queues.exchange_reports();
+    let mut exchanges = rooms.queues.reports().exchanges();
     exchanges.retain(|exchange| scope.has(&exchange.vhost));
     let own_exchanges = exchanges.iter().filter(|exchange| exchange.name == SUBJECTS_EXCHANGE);
     let own_exchanges: Vec<_> = own_exchanges.map(|one| json!({ "vhost": one.vhost, "name": one.name })).collect();
@@ -48,7 +48,7 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
 
     let mut common_bindings = Vec::new();
     let mut own_bindings = Vec::new();
-    for binding in rooms.queues.binding_reports().iter().filter(|binding| scope.has(&binding.vhost)) {
+    for binding in rooms.queues.reports().bindings().iter().filter(|binding| scope.has(&binding.vhost)) {
         let BindingReport { vhost, source, destination, destination_type, .. } = binding;
         let is_own = match (destination_type, own.get(&(vhost, destination))) {
             (DestinationKind::Exchange, _) => destination == SUBJECTS_EXCHANGE,

@@ -14,8 +14,8 @@ use super::fields::{Fields, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let mut all = rooms.queues.exchange_reports();
-    all.extend(rooms.queues.vhosts().into_iter().map(default_exchange));
+    let mut all = rooms.queues.reports().exchanges();
+    all.extend(rooms.queues.topology().vhosts().into_iter().map(default_exchange));
     all.retain(|exchange| scope.has(&exchange.vhost));
     all.sort_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
     Json(all.iter().map(view).map(with_undefined).collect())
@@ -32,9 +32,9 @@ pub async fn declare(
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let mut fields = Fields::of_body(&body)?;
-    let existed = rooms.queues.exchange(&vhost, &name).is_some();
+    let existed = rooms.queues.topology().exchange(&vhost, &name).is_some();
     let kind = fields.text("type")?.unwrap_or_else(|| "direct".to_owned());
-    rooms.queues.declare_wanted_exchange(&caller, fields.exchange(vhost, name, kind)?).await?;
+    rooms.queues.reports().declare_wanted_exchange(&caller, fields.exchange(vhost, name, kind)?).await?;
     Ok(declared(existed))
 }
 
@@ -44,16 +44,16 @@ pub async fn delete(
     Path(Named { vhost, name }): Path<Named>,
     Query(conditions): Query<Conditions>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
+    rooms.queues.topology().delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The exchange that a path names.
 pub fn find(rooms: &Rooms, Named { vhost, name }: Named) -> Result<ExchangeReport, ApiError> {
-    if real_name(&name).is_empty() && rooms.queues.has_vhost(&vhost) {
+    if real_name(&name).is_empty() && rooms.queues.topology().has_vhost(&vhost) {
         return Ok(default_exchange(vhost));
     }
-    let exchange = rooms.queues.exchange(&vhost, &name).ok_or_else(ApiError::not_found)?;
+    let exchange = rooms.queues.topology().exchange(&vhost, &name).ok_or_else(ApiError::not_found)?;
     Ok(ExchangeReport::of(&vhost, &exchange))
 }
 

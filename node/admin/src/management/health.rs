@@ -44,26 +44,33 @@ pub async fn local_alarms(State(rooms): State<Rooms>) -> Answer {
 
 /// Whether this node serves its virtual hosts: it is caught up on all that it holds a replica of.
 pub async fn virtual_hosts(State(rooms): State<Rooms>, scope: Scope) -> Answer {
-    let readiness = rooms.cluster.readiness();
-    let vhosts = Vec::from_iter(rooms.queues.vhosts().into_iter().filter(|vhost| scope.has(vhost)));
+    let readiness = rooms.cluster.health().readiness();
+    let vhosts = Vec::from_iter(rooms.queues.topology().vhosts().into_iter().filter(|vhost| scope.has(vhost)));
     let why = json!({ "reason": readiness.reason, "virtual-hosts": vhosts });
     answer((!readiness.ready).then_some(why))
 }
 
 /// Readiness, under the path that newer clients use.
 pub async fn ready(State(rooms): State<Rooms>) -> Answer {
-    let readiness = rooms.cluster.readiness();
+    let readiness = rooms.cluster.health().readiness();
     answer((!readiness.ready).then(|| json!({ "reason": readiness.reason })))
 }
 
 /// Readiness, under the path that the oldest clients use.
 pub async fn aliveness(state: State<Rooms>, Path(vhost): Path<String>) -> Result<Answer, ApiError> {
-    if state.queues.has_vhost(&vhost) { Ok(ready(state).await) } else { Err(ApiError::not_found()) }
+    if state.queues.topology().has_vhost(&vhost) { Ok(ready(state).await) } else { Err(ApiError::not_found()) }
 }
 
 /// Whether this node has room for another client.
 pub async fn connection_limit(State(rooms): State<Rooms>) -> Answer {
-    answer(rooms.cluster.place_for_client().is_none().then(|| json!({ "reason": "node connection limit is reached" })))
+    answer(
+        rooms
+            .cluster
+            .connections()
+            .take_slot()
+            .is_none()
+            .then(|| json!({ "reason": "node connection limit is reached" })),
+    )
 }
 
 /// Whether this node listens on a port.
@@ -88,7 +95,7 @@ pub async fn protocol(State(rooms): State<Rooms>, Path(protocol): Path<String>) 
 
 /// Whether no partition would lose its majority if this node stopped.
 pub async fn quorum_critical(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Answer {
-    let risks = rooms.cluster.stop_risks(rooms.node_id()).await;
+    let risks = rooms.cluster.planner().stop_risks(rooms.node_id()).await;
     let image = rooms.image();
     let rows = risks.iter().filter_map(|risk| {
         let (name, vhost, readable) = match image.topic(&risk.topic).and_then(|topic| image.queue_of_topic(topic.id)) {

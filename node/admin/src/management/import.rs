@@ -93,7 +93,10 @@ pub async fn post(
     if options.dry_run {
         for Step { label, command } in steps {
             // The document's own grants may give the caller what it lacks now.
-            report.count(label, if grants.is_empty() { rooms.queues.try_drafted(&caller, &command) } else { Ok(()) });
+            report.count(
+                label,
+                if grants.is_empty() { rooms.queues.topology().try_drafted(&caller, &command) } else { Ok(()) },
+            );
         }
         users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
         for (label, outcome) in limit(&rooms, &caller, limits, true).await.map_err(ApiError::unavailable)? {
@@ -121,7 +124,7 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
 }
 
 async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, ApiError> {
-    let mut draft = rooms.queues.draft_topology().await?;
+    let mut draft = rooms.queues.topology().draft().await?;
     let Document { rows, mut report, .. } = document;
     raise_limits(&mut draft, &rooms.image(), &rows);
     let mut steps = Vec::new();
@@ -239,7 +242,7 @@ async fn secure(
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let results = match rooms.cluster.secure(caller, changes).await {
+    let results = match rooms.cluster.security().secure(caller, changes).await {
         Ok(secured) => secured.results,
         Err(NotSecured::Refused(all)) => vec![Err(all); labels.len()],
         Err(other) => return Err(other),
@@ -258,7 +261,7 @@ async fn limit(
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let results: Vec<_> = match rooms.cluster.change_quotas(caller, changes, dry_run).await {
+    let results: Vec<_> = match rooms.cluster.settings().change_quotas(caller, changes, dry_run).await {
         Ok(results) => results.into_iter().map(|result| result.map_err(|refused| refused.message)).collect(),
         Err(silent @ NotSet::Controller(_)) => return Err(silent.to_string()),
         Err(all) => vec![Err(all.to_string()); labels.len()],
@@ -295,7 +298,7 @@ async fn run(
             Stage::Interrupted
         }
     };
-    rooms.cluster.spread(rooms.image().version).await;
+    rooms.cluster.metadata().spread(rooms.image().version).await;
     report.send_modify(|report| report.state = state);
     report.borrow().log();
 }
@@ -312,7 +315,7 @@ async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch:
             _ => OTHERS_AT_ONCE,
         };
         let proposals = (0..steps.len())
-            .map(|at| async move { (at, rooms.queues.commit_drafted(caller, &steps[at].command).await) });
+            .map(|at| async move { (at, rooms.queues.topology().commit_drafted(caller, &steps[at].command).await) });
         let mut outcomes = stream::iter(proposals).buffer_unordered(at_once);
         while let Some((at, outcome)) = outcomes.next().await {
             if let Err(TopologyFailure::Unavailable(why)) = outcome {

@@ -60,7 +60,7 @@ pub async fn of_users(
     Extension(caller): Extension<Caller>,
     only: Option<Path<String>>,
 ) -> Result<Json<Vec<Value>>, ApiError> {
-    let quotas = rooms.cluster.quotas(&caller)?;
+    let quotas = rooms.cluster.settings().quotas(&caller)?;
     let only = only.map(|Path(user)| user);
     if only.as_ref().is_some_and(|user| !is_known(&rooms, user)) {
         return Err(ApiError::not_found());
@@ -104,7 +104,7 @@ impl LimitPath {
             return Err(ApiError::new(for_unknown_user, format!("there is no user '{user}'")));
         }
         let entity = QuotaEntity { user: self.user.map(QuotaName::Named), vhost: self.vhost, ..QuotaEntity::default() };
-        rooms.cluster.change_quota(caller, checked(entity, &BTreeMap::from([(self.key, value)]))?).await?;
+        rooms.cluster.settings().change_quota(caller, checked(entity, &BTreeMap::from([(self.key, value)]))?).await?;
         Ok(StatusCode::NO_CONTENT)
     }
 }

@@ -130,7 +130,7 @@ pub async fn get(
     bytes: Bytes,
 ) -> Result<Json<Value>, ApiError> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
-    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+    let queue = rooms.queues.topology().queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     let count = number(&count)?.ok_or_else(|| ApiError::bad_request("the field 'count' is required"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
 
@@ -169,7 +169,7 @@ pub async fn purge(
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
 ) -> Result<StatusCode, ApiError> {
-    let queue = rooms.queues.queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+    let queue = rooms.queues.topology().queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     rooms.queues.delivery().queues().purge(&queue).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT)
 }

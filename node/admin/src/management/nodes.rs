@@ -38,7 +38,7 @@ const ERLANG_PARTS: [&str; 24] = [
 ];
 
 pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
-    Json(rooms.cluster.nodes_with_state().await.iter().map(|node| view(&rooms, node)).collect())
+    Json(rooms.cluster.nodes().list_with_state().await.iter().map(|node| view(&rooms, node)).collect())
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
@@ -63,7 +63,8 @@ fn breakdown(resident: u64) -> Value {
 async fn find(rooms: &Rooms, name: &str) -> Result<NodeReport, ApiError> {
     rooms
         .cluster
-        .nodes_with_state()
+        .nodes()
+        .list_with_state()
         .await
         .into_iter()
         .find(|node| node_name(node.id) == name)

@@ -30,7 +30,7 @@ const NO_ERLANG: &str = "none";
 
 pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
     let all_stats = rooms.queues.delivery().reports().all_queue_stats().await;
-    let mut connections = rooms.cluster.connections().await;
+    let mut connections = rooms.cluster.connections().list_amqp().await;
     connections.retain(|connection| scope.has(&connection.vhost));
     let image = rooms.image();
     let vhosts = || image.topology.vhosts.iter().filter(|(name, _)| scope.has(name)).map(|(_, vhost)| &**vhost);
@@ -61,7 +61,7 @@ pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
 /// Connections opened and closed since this node started.
 /// Figures that are not counted are 0, since clients require them.
 fn churn(rooms: &Rooms) -> Value {
-    let (created, open) = rooms.cluster.connections_made();
+    let (created, open) = rooms.cluster.connections().amqp_counts();
     json!({
         "connection_created": created, "connection_closed": created - open, "channel_created": 0, "channel_closed": 0,
         "queue_declared": 0, "queue_created": 0, "queue_deleted": 0,

@@ -51,7 +51,7 @@ impl Which {
     /// Like `views`, but a user or a virtual host that does not exist is a page that does not.
     fn page(&self, rooms: &Rooms, of: Of) -> Result<Vec<Value>, ApiError> {
         let has_user = self.user.as_ref().is_none_or(|user| rooms.access.principal(user).is_some());
-        let has_vhost = self.vhost.as_ref().is_none_or(|vhost| rooms.queues.has_vhost(vhost));
+        let has_vhost = self.vhost.as_ref().is_none_or(|vhost| rooms.queues.topology().has_vhost(vhost));
         if has_user && has_vhost { Ok(self.views(rooms, of)) } else { Err(ApiError::not_found()) }
     }
 }
@@ -110,7 +110,7 @@ pub async fn set_topic(
 async fn put(rooms: &Rooms, caller: &Caller, grant: Grant) -> Result<StatusCode, ApiError> {
     let GrantPlace { user, vhost, exchange } = &grant.place;
     let existed = rooms.image().security().rules.grant(user, vhost, exchange.as_deref()).is_some();
-    match rooms.cluster.secure_one(caller, SecurityChange::PutGrant(grant)).await {
+    match rooms.cluster.security().secure_one(caller, SecurityChange::PutGrant(grant)).await {
         Ok(_lagging) => Ok(declared(existed)),
         // RabbitMQ answers 400 also for a user or a virtual host that does not exist.
         Err(NotSecured::Refused(refused)) => Err(ApiError::bad_request(refused.message)),
@@ -142,6 +142,6 @@ async fn remove(rooms: &Rooms, caller: &Caller, which: &Which, of: Of) -> Result
         return Err(ApiError::not_found());
     }
     let changes = grants.iter().map(|grant| SecurityChange::RemoveGrant(grant.place.clone())).collect();
-    rooms.cluster.secure_all(caller, changes).await?;
+    rooms.cluster.security().secure_all(caller, changes).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -32,7 +32,7 @@ pub async fn set(
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let existed = rooms.image().topology.vhost(&vhost).ok_or_else(ApiError::not_found)?.policies.contains_key(&*name);
-    rooms.queues.set_policy(&caller, Fields::of_body(&body)?.policy(vhost, name)?).await?;
+    rooms.queues.topology().set_policy(&caller, Fields::of_body(&body)?.policy(vhost, name)?).await?;
     Ok(declared(existed))
 }
 
@@ -41,13 +41,14 @@ pub async fn delete(
     Extension(caller): Extension<Caller>,
     Path(named): Path<Named>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.drop_policy(&caller, &named.vhost, &named.name).await?;
+    rooms.queues.topology().drop_policy(&caller, &named.vhost, &named.name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 pub fn within(rooms: &Rooms, scope: &Scope) -> Vec<PolicyDeclaration> {
     rooms
         .queues
+        .topology()
         .policy_reports()
         .into_iter()
         .map(|report| report.policy)

@@ -18,7 +18,7 @@ use super::request::{Conditions, Named, Scope, declared};
 use super::{ApiError, channels, node_name};
 
 pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let queues = rooms.queues.queue_reports().await;
+    let queues = rooms.queues.reports().queues().await;
     Json(queues.iter().filter(|queue| scope.has(&queue.vhost)).map(|queue| view(&rooms, queue)).collect())
 }
 
@@ -29,9 +29,9 @@ pub async fn detailed(rooms: State<Rooms>, mut scope: Scope) -> Json<Value> {
 }
 
 pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
-    let queue = rooms.queues.queue(&named.vhost, &named.name).ok_or_else(ApiError::not_found)?;
+    let queue = rooms.queues.topology().queue(&named.vhost, &named.name).ok_or_else(ApiError::not_found)?;
     let (report, consumers) =
-        tokio::join!(rooms.queues.queue_report(&queue), channels::consumers_of(&rooms, queue.partition_group));
+        tokio::join!(rooms.queues.reports().queue(&queue), channels::consumers_of(&rooms, queue.partition_group));
     let mut view = view(&rooms, &report);
     view["consumer_details"] = consumers;
     Ok(Json(view))
@@ -43,8 +43,8 @@ pub async fn declare(
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    let existed = rooms.queues.queue(&vhost, &name).is_some();
-    rooms.queues.declare_queue_of(&caller, Fields::of_body(&body)?.queue(vhost, name)?).await?;
+    let existed = rooms.queues.topology().queue(&vhost, &name).is_some();
+    rooms.queues.reports().declare_queue_of(&caller, Fields::of_body(&body)?.queue(vhost, name)?).await?;
     Ok(declared(existed))
 }
 
@@ -55,15 +55,21 @@ pub async fn delete(
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, ApiError> {
     // Another node may just have made the queue.
-    if rooms.queues.queue(&vhost, &name).is_none() && !Box::pin(rooms.check_image()).await {
+    if rooms.queues.topology().queue(&vhost, &name).is_none() && !Box::pin(rooms.check_image()).await {
         return Err(ApiError::unavailable("this node cannot reach the controller".to_owned()));
     }
 
-    let queue = rooms.queues.queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+    let queue =
+        rooms.queues.topology().queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     let deleted = if if_unused || if_empty {
-        rooms.queues.delete_queue_if(&caller, &queue, DeleteIf { unused: if_unused, empty: if_empty }).await.map(drop)
+        rooms
+            .queues
+            .deletion()
+            .delete_queue_if(&caller, &queue, DeleteIf { unused: if_unused, empty: if_empty })
+            .await
+            .map(drop)
     } else {
-        rooms.queues.delete_for_client(&caller, &queue).await
+        rooms.queues.deletion().delete_for_client(&caller, &queue).await
     };
     match deleted {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
@@ -113,8 +119,8 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
 /// `None` unless the queue or its policy sets a limit: NServiceBus would create a policy for every queue that reports
 /// "unlimited".
 fn delivery_limit(rooms: &Rooms, queue: &QueueReport) -> Option<Value> {
-    let queue = rooms.queues.queue(&queue.vhost, &queue.name)?;
-    let limit = rooms.queues.rules(&queue).arguments.delivery_limit?;
+    let queue = rooms.queues.topology().queue(&queue.vhost, &queue.name)?;
+    let limit = rooms.queues.topology().rules(&queue).arguments.delivery_limit?;
     Some(if limit < 0 { "unlimited".into() } else { limit.into() })
 }
 

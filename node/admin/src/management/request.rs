@@ -50,9 +50,9 @@ impl FromRequestParts<Rooms> for Scope {
         let Path(InVhost { vhost }) = path.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
         let caller = parts.extensions.get::<Caller>().ok_or(access::AccessError::Unsure)?;
         let named = match &vhost {
-            Some(vhost) if !rooms.queues.has_vhost(vhost) => return Err(ApiError::not_found()),
+            Some(vhost) if !rooms.queues.topology().has_vhost(vhost) => return Err(ApiError::not_found()),
             Some(vhost) => vec![vhost.clone()],
-            None => rooms.queues.vhosts(),
+            None => rooms.queues.topology().vhosts(),
         };
         let is_visible = |vhost: &String| rooms.access.may(caller, Operation::Describe, &Resource::vhost(vhost));
         Ok(Self { vhost, visible: named.into_iter().filter(is_visible).collect() })

@@ -72,9 +72,9 @@ pub async fn set(
     let mut fields = Fields::of_body(&body)?;
     let limits = wanted_limits(&rooms, &name, fields.take("limits")).await?;
     let change = Wanted::read(name, &mut fields)?.change().await?;
-    rooms.cluster.secure_one(&caller, change).await?;
+    rooms.cluster.security().secure_one(&caller, change).await?;
     if let Some(limits) = limits {
-        rooms.cluster.change_quota(&caller, limits).await?;
+        rooms.cluster.settings().change_quota(&caller, limits).await?;
     }
     Ok(declared(existed))
 }
@@ -84,7 +84,7 @@ async fn wanted_limits(rooms: &Rooms, user: &str, table: Value) -> Result<Option
     if limits::are_none(&table) {
         return Ok(None);
     }
-    if let Err(why) = rooms.cluster.require(Level::V5).await {
+    if let Err(why) = rooms.cluster.metadata().require(Level::V5).await {
         tracing::warn!(user, %why, "skipped the limits of a user");
         return Ok(None);
     }
@@ -96,7 +96,7 @@ pub async fn delete(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.cluster.secure_one(&caller, SecurityChange::RemoveUser(name)).await?;
+    rooms.cluster.security().secure_one(&caller, SecurityChange::RemoveUser(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -37,10 +37,10 @@ pub async fn declare(
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    let existed = rooms.queues.has_vhost(&name);
+    let existed = rooms.queues.topology().has_vhost(&name);
     match Fields::of_body(&body)?.vhost_metadata()? {
-        Some(metadata) => rooms.queues.describe_vhost(&caller, &name, metadata).await?,
-        None => rooms.queues.add_vhost(&caller, &name).await?,
+        Some(metadata) => rooms.queues.topology().describe_vhost(&caller, &name, metadata).await?,
+        None => rooms.queues.topology().add_vhost(&caller, &name).await?,
     }
     Ok(declared(existed))
 }
@@ -50,7 +50,7 @@ pub async fn delete(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.drop_vhost(&caller, &name).await?;
+    rooms.queues.topology().drop_vhost(&caller, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

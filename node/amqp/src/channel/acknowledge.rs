@@ -131,7 +131,7 @@ pub(super) fn lose(rooms: &Rooms, held: &[Held]) {
     let mut by_queue = BTreeMap::new();
     for one in held {
         let queue = one.subscription.queue();
-        let rules = by_queue.entry(queue.topic).or_insert_with(|| rooms.queues.rules(queue));
+        let rules = by_queue.entry(queue.topic).or_insert_with(|| rooms.queues.topology().rules(queue));
         let counted = rules.arguments.failures_max() > 0 && !planted::is(Bug::LossUncounted);
         let delay_ms = rules.typed_retry.map_or(0, |retry| retry.delay_ms(Requeue::Failed, one.failures));
         if counted || delay_ms > 0 {
@@ -164,7 +164,7 @@ impl Channel {
     fn refuse(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
         let Some(requeue) = requeue else { return self.settle(taken, REJECTED) };
         for (tag, held) in taken {
-            let retry = self.session.rooms().queues.rules(held.subscription.queue()).typed_retry;
+            let retry = self.session.rooms().queues.topology().rules(held.subscription.queue()).typed_retry;
             let delay_ms = retry.map(|retry| retry.delay_ms(requeue, held.failures));
             self.settle(vec![(tag, held)], Verdict::Release { counted: true, delay_ms });
         }

@@ -101,9 +101,9 @@ impl Channel {
         let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);
         let queues = &self.session.rooms().queues;
-        queues.warn_unless_stream(&queue);
+        queues.topology().warn_unless_stream(&queue);
         if consume.arguments.get(streams::OFFSET).is_some() {
-            queues.warn_of_offset(&queue);
+            queues.topology().warn_of_offset(&queue);
         }
         let subscribed = if queue.is_stream() {
             let reader = self.following(&queue, &consume.arguments, consume.no_ack, spec.credit)?;

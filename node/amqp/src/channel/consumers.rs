@@ -278,7 +278,7 @@ pub(super) fn readable(message: &Delivered, queue: &Queue, session: &Session) ->
 /// some clients of classic queues reject the header.
 fn shows_delivery_count(session: &Session, queue: &Queue) -> bool {
     let rooms = session.rooms();
-    let Rules { arguments, typed_retry, .. } = rooms.queues.rules(queue);
+    let Rules { arguments, typed_retry, .. } = rooms.queues.topology().rules(queue);
     let has_retry_delay = arguments.retry.is_some() || typed_retry.is_some();
     let has_delivery_limit = arguments.delivery_limit.is_some_and(|limit| limit >= 0);
 
@@ -287,5 +287,5 @@ fn shows_delivery_count(session: &Session, queue: &Queue) -> bool {
         || has_delivery_limit
         || has_retry_delay
         || queue.spec.ordered_by().is_some()
-        || rooms.queues.image().broker_value(CLASSIC_DELIVERY_COUNT, Some(rooms.queues.node_id())) == "true"
+        || rooms.queues.image().configs().broker_value(CLASSIC_DELIVERY_COUNT, Some(rooms.queues.node_id())) == "true"
 }

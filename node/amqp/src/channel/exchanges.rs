@@ -25,6 +25,7 @@ impl Channel {
                 self.session
                     .rooms()
                     .queues
+                    .topology()
                     .bind(&self.session.caller, &self.session.vhost, binding)
                     .await
                     .map_err(refused)?;
@@ -37,6 +38,7 @@ impl Channel {
                 self.session
                     .rooms()
                     .queues
+                    .topology()
                     .unbind(&self.session.caller, &self.session.vhost, binding)
                     .await
                     .map_err(refused)?;
@@ -54,7 +56,7 @@ impl Channel {
         if declare.passive {
             self.session.authorize(Describe, Resource::exchange(vhost, name))?;
             reject_default_exchange(name)?;
-            if rooms.queues.exchange(vhost, name).is_none() {
+            if rooms.queues.topology().exchange(vhost, name).is_none() {
                 return Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'"));
             }
         } else {
@@ -64,7 +66,7 @@ impl Channel {
             let auto_delete = declare.auto_delete;
             let internal = declare.internal;
             let spec = ExchangeSpec { durable, auto_delete, internal, ..spec };
-            rooms.queues.declare_exchange(&self.session.caller, vhost, name, spec).await.map_err(refused)?;
+            rooms.queues.topology().declare_exchange(&self.session.caller, vhost, name, spec).await.map_err(refused)?;
         }
         self.answer(exchange::DeclareOk {}, declare.no_wait);
         Ok(())
@@ -74,7 +76,8 @@ impl Channel {
     async fn delete_exchange(&mut self, delete: &exchange::Delete) -> Result<()> {
         let name = &self.exchange_name(&delete.exchange)?;
         let Session { caller, vhost, .. } = &*self.session;
-        let deleted = self.session.rooms().queues.delete_exchange(caller, vhost, name, delete.if_unused).await;
+        let deleted =
+            self.session.rooms().queues.topology().delete_exchange(caller, vhost, name, delete.if_unused).await;
         let deleted = deleted.inspect(|()| self.session.note_deletion(Resource::exchange(vhost, name)));
         deleted.or_else(super::fine_if_gone).map_err(refused)?;
         self.answer(exchange::DeleteOk {}, delete.no_wait);
@@ -101,7 +104,7 @@ impl Channel {
     /// The name without line breaks, unless an exchange is stored with them.
     pub(super) fn exchange_name(&self, name: &ShortStr) -> Result<String> {
         let name = text(name)?;
-        let exists = self.session.rooms().queues.exchange(&self.session.vhost, name).is_some();
+        let exists = self.session.rooms().queues.topology().exchange(&self.session.vhost, name).is_some();
         Ok(if exists { name.to_owned() } else { without_breaks(name).into_owned() })
     }
 }

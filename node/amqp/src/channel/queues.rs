@@ -35,6 +35,7 @@ impl Channel {
                 self.session
                     .rooms()
                     .queues
+                    .topology()
                     .bind(&self.session.caller, &self.session.vhost, binding)
                     .await
                     .map_err(refused)?;
@@ -47,6 +48,7 @@ impl Channel {
                 self.session
                     .rooms()
                     .queues
+                    .topology()
                     .unbind(&self.session.caller, &self.session.vhost, binding)
                     .await
                     .map_err(refused)?;
@@ -66,7 +68,7 @@ impl Channel {
         let DeclaredQueue { queue, counts } = if declare.passive {
             let queue = self.named(Describe, &declare.queue)?.into_inner();
             // The count restarts the timer of `x-expires`, so a declaration with no-wait may need it too.
-            let counts = if declare.no_wait && !rooms.queues.is_deleted_when_unused(&queue) {
+            let counts = if declare.no_wait && !rooms.queues.topology().is_deleted_when_unused(&queue) {
                 Ok(QueueCounts::default())
             } else {
                 rooms.queues.delivery().queues().counts(&queue).await
@@ -79,12 +81,15 @@ impl Channel {
             let durable = declare.durable;
             let auto_delete = declare.auto_delete;
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
-            if let Some(queue) = rooms.queues.queue(&vhost, name).filter(|queue| queue.spec.exclusive != exclusive) {
+            if let Some(queue) =
+                rooms.queues.topology().queue(&vhost, name).filter(|queue| queue.spec.exclusive != exclusive)
+            {
                 self.session.authorize(Configure, Resource::queue(&vhost, name))?;
                 return Err(locked(&queue));
             }
             let wants_stream = spec.arguments.queue_type.as_deref() == Some("stream");
-            let declaring = rooms.queues.declare_and_count(&self.session.caller, &vhost, name, spec, !declare.no_wait);
+            let declaring =
+                rooms.queues.topology().declare_and_count(&self.session.caller, &vhost, name, spec, !declare.no_wait);
             let declared = declaring.await.map_err(refused)?;
             // Publishers declare too, so only a later basic.consume can be refused.
             if declared.queue.is_stream() && !wants_stream {
@@ -116,7 +121,7 @@ impl Channel {
         if let Some(queue) = self.find(Configure, &name)? {
             let conditions = DeleteIf { unused: delete.if_unused, empty: delete.if_empty };
             let queues = &self.session.rooms().queues;
-            message_count = match queues.delete_queue_if(&self.session.caller, &queue, conditions).await {
+            message_count = match queues.deletion().delete_queue_if(&self.session.caller, &queue, conditions).await {
                 Ok(ready) => ready,
                 Err(NotDeleted::Uncounted(ConsumeError::NotFound)) => 0,
                 Err(NotDeleted::Uncounted(error)) => return Err(unanswered(&queue, error)),
@@ -151,7 +156,7 @@ impl Channel {
 
     fn find<A: Action>(&self, action: A, name: &str) -> Result<Option<Permit<A, Arc<Queue>>>> {
         let Session { caller, vhost, owner, .. } = &*self.session;
-        match self.session.rooms().queues.queue_for(caller, action, vhost, name)? {
+        match self.session.rooms().queues.topology().queue_for(caller, action, vhost, name)? {
             Some(queue) if queue.spec.exclusive.is_some_and(|other| other != *owner) => Err(locked(&queue)),
             found => Ok(found),
         }

@@ -151,7 +151,7 @@ impl Archiver {
             every_ms: checked_ms("every", every, EVERY_MIN)?.unwrap_or(present.every_ms),
             keep_ms: checked_ms("keep", keep, KEEP_MIN)?.unwrap_or(present.keep_ms),
         };
-        self.cluster.require(Level::V5).await?;
+        self.cluster.metadata().require(Level::V5).await?;
 
         let mut reports = self.reports().await;
         reports.retain(|_, report| report.place.is_some());
@@ -180,11 +180,11 @@ impl Archiver {
     }
 
     async fn set(&self, settings: ArchiveSettings) -> Result<(), NotSet> {
-        let reply = self.cluster.control(Permit::node(Command::SetArchive(Named(settings)))).await?;
+        let reply = self.cluster.metadata().control(Permit::node(Command::SetArchive(Named(settings)))).await?;
         for result in outcome::each(reply.outcome)? {
             result?;
         }
-        self.cluster.spread(reply.version).await;
+        self.cluster.metadata().spread(reply.version).await;
         Ok(())
     }
 
@@ -247,7 +247,7 @@ impl Archiver {
     }
 
     #[doc(hidden)]
-    pub async fn answer(&self, question: ArchiveQuestion) -> Result<ArchiverReport, RemoteError> {
+    pub async fn serve_peer(&self, question: ArchiveQuestion) -> Result<ArchiverReport, RemoteError> {
         if let ArchiveQuestion::Probe { marks } = question {
             self.probe(marks).await.map_err(RemoteError::failed)?;
         }

@@ -57,7 +57,7 @@ impl Archiver {
     async fn take_part(&self) {
         // A starting node has not heard the others yet. One that stays unready may still save what it has.
         let began = Instant::now();
-        while !self.cluster.readiness().ready && began.elapsed() < self.every().min(RETRY_DELAY) {
+        while !self.cluster.health().readiness().ready && began.elapsed() < self.every().min(RETRY_DELAY) {
             sleep(READINESS_INTERVAL).await;
         }
 

@@ -94,7 +94,7 @@ impl Backups {
 
     /// A peer has proved that it is a member, and members hold all metadata anyway.
     #[doc(hidden)]
-    pub async fn answer(&self, id: u64, step: BackupStep) -> Result<Answered, RemoteError> {
+    pub async fn serve_peer(&self, id: u64, step: BackupStep) -> Result<Answered, RemoteError> {
         let caller = Caller::owner();
         let refusal = |error: BackupError| match error {
             BackupError::TooSlow => RemoteError::failed("not all nodes paused for the backup in time"),

@@ -147,7 +147,7 @@ impl NewCluster {
                 kind: if topic.is_internal() { Kind::Coordinator } else { Kind::Partition },
                 replica,
                 voters: placed.wanted().collect(),
-                segment: self.image.retention(topic, Some(node)).segment,
+                segment: self.image.configs().retention(topic, Some(node)).segment,
                 // A lock without its TTL would be held for ever.
                 lifts_deadlines: self.keeps_expired && self.image.kind_of(topic) != LogKind::RedisStrings,
                 compression: codec_of(&self.image, topic.id, node),

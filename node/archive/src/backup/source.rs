@@ -101,7 +101,7 @@ impl Backups {
         let expires = Instant::now() + limit.min(PAUSE_MAX);
         let mut paused = Paused::default();
         let mut cuts = BTreeMap::new();
-        let running = self.cluster.rafts();
+        let running = self.cluster.replicas().rafts();
         for group in &running {
             let (mut cut, pause) = timeout_at(expires, Cut::take(group)).await.map_err(|_| BackupError::TooSlow)?;
             paused.pauses.push(pause);
@@ -126,7 +126,7 @@ impl Backups {
         }
 
         paused.controller = cuts.get(&GroupId::CONTROLLER).cloned();
-        paused.report.opening = self.cluster.opening(&paused.image, &running);
+        paused.report.opening = self.cluster.replicas().opening(&paused.image, &running);
         self.begin(id, Backup { cuts, paused: Some(paused), has_secrets, has_yielded: false, expires })
     }
 
@@ -156,7 +156,7 @@ impl Backups {
             Some((backup.paused.take()?, backup.has_secrets))
         });
         let (Paused { pauses, mut report, image, controller }, has_secrets) = paused.ok_or(BackupError::TooSlow)?;
-        for group in self.cluster.rafts() {
+        for group in self.cluster.replicas().rafts() {
             if let Some(replica) = report.replicas.get_mut(&group.id()) {
                 replica.progress.note_term(group.status_now().term);
             }
@@ -270,7 +270,7 @@ impl Backups {
             return;
         }
         let pinned_bytes: u64 = cuts.values().map(|cut| cut.pinned_bytes()).sum();
-        let Ok(free_bytes) = self.cluster.reader.disk_free() else { return };
+        let Ok(free_bytes) = self.cluster.log_reader.disk_free() else { return };
         let reserve = self.cluster.config().storage.disk_free_bytes_min.saturating_mul(RESERVE_FACTOR);
         if pinned_bytes <= free_bytes.saturating_sub(reserve) {
             return;

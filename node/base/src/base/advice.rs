@@ -37,7 +37,7 @@ impl Base {
             ),
             None => "The node's reclaimable space is unknown".to_owned(),
         };
-        let reclaims = match image.broker_value(RECLAIM_HISTORY, Some(node)) {
+        let reclaims = match image.configs().broker_value(RECLAIM_HISTORY, Some(node)) {
             "true" => format!(
                 "{RECLAIM_HISTORY} is true, but does not apply to streams, or to topics that have a retention \
                  setting or a consumer group"

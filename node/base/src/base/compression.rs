@@ -7,7 +7,7 @@ use storage::compression::{self, Codec};
 /// cluster's storage level does not allow it.
 pub fn codec_of(image: &Image, topic: TopicId, node: NodeId) -> Option<Codec> {
     compression::LEVEL.require(image.feature(STORAGE_VERSION)).ok()?;
-    match image.topic_value(image.topic_by_id(topic)?, "compression.type", Some(node)) {
+    match image.configs().topic_value(image.topic_by_id(topic)?, "compression.type", Some(node)) {
         "uncompressed" => None,
         "zstd" | "gzip" => Some(Codec::Zstd),
         _ => Some(Codec::Lz4),

@@ -18,9 +18,9 @@ impl Base {
     /// This node's report; `None` if its free space cannot be read.
     pub fn disk_space(&self) -> Option<DiskSpace> {
         Some(DiskSpace {
-            free_bytes: self.reader.disk_spare().ok()?,
+            free_bytes: self.log_reader.disk_spare().ok()?,
             reserve_bytes: self.reserve.bytes(),
-            file_system: self.reader.file_system(),
+            file_system: self.log_reader.file_system(),
             compression_saved_percent: self.conditions.compression_saved_percent.load(Ordering::Relaxed),
             is_waiting: self.reserve.is_waiting(),
         })

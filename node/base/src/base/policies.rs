@@ -31,11 +31,11 @@ pub struct Policies {
 impl Policies {
     /// How long a topic keeps records: by its configs, and by the limits of the stream that it was made for.
     pub fn retention(&self, image: &Image, topic: &Topic, node: Option<NodeId>) -> retention::Rules {
-        let rules = image.retention(topic, node);
+        let rules = image.configs().retention(topic, node);
         let stream = image.queue_of_topic(topic.id).filter(|queue| image.allows(queue, LogOperation::GovernTopic));
         let Some(stream) = stream else { return rules };
         // No policy for queues takes messages from a stream that has rules of its own.
-        if let Some(own) = image.subject_stream(stream) {
+        if let Some(own) = image.streams().subject_stream(stream) {
             return rules.within(own.limits.age_ms, None);
         }
         let policy = self.of_queue(&image.topology, stream);

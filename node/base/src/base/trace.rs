@@ -97,7 +97,7 @@ impl Base {
         let image = self.image();
         let topic = image.topic_by_id(topic)?;
         let node: Option<NodeId> = Some(self.node_id());
-        let share = image.topic_value(topic, SHARE, node).parse().ok().filter(|share| *share > 0.0)?;
+        let share = image.configs().topic_value(topic, SHARE, node).parse().ok().filter(|share| *share > 0.0)?;
         Some((share, topic.name.clone()))
     }
 }

@@ -1,4 +1,5 @@
-//! The rates and backlogs that nodes exchange for the console's charts. `storage::codec` encodes the fields by position.
+//! The rates and backlogs that nodes exchange for the console's charts. `storage::codec` encodes the fields by
+//! position.
 use std::ops::AddAssign;
 
 use model::controller::Image;

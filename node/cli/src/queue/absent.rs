@@ -4,7 +4,7 @@
 use node_queues::{BindingReport, DestinationKind, ExchangeReport, Scalar, Values, VhostReport};
 pub use node_tools::http::listed;
 use node_tools::output::warn;
-use node_tools::{get, segment};
+use node_tools::segment;
 
 /// The arguments and policy keys whose value names an exchange.
 const EXCHANGE_KEYS: [&str; 3] = ["x-dead-letter-exchange", "dead-letter-exchange", "alternate-exchange"];

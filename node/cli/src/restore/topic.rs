@@ -209,12 +209,12 @@ impl Target {
         let values = preview.map_err(|error| target.not_created(error))?;
 
         for key in DELETING {
-            let before = image.topic_value(topic, key, None);
+            let before = image.configs().topic_value(topic, key, None);
             if values.get(key).is_none_or(|value| value != before) {
                 target.configs.insert(key.to_owned(), before.to_owned());
             }
         }
-        if options.keep_expired && image.cleans_up_by("delete", topic, None) {
+        if options.keep_expired && image.configs().cleans_up_by("delete", topic, None) {
             target.configs.insert("retention.ms".to_owned(), "-1".to_owned());
         }
         Ok(target)
@@ -256,7 +256,7 @@ impl Target {
         let mut loader = Loader {
             producer: Producer::new(self.client.clone(), 2 * COMMAND_TIMEOUT).await?,
             target: self,
-            batch_bytes_max: BATCH_BYTES.min(saved.image.max_message_bytes(&saved.topic, None)),
+            batch_bytes_max: BATCH_BYTES.min(saved.image.configs().max_message_bytes(&saved.topic, None)),
             bar: terminal::bytes_bar("restoring", parts().map(|(_, part)| part.bytes).sum())?,
             has_user_ids: false,
             share_starts: ShareStarts::default(),

@@ -24,8 +24,11 @@ pub fn on_log<'a>(queue: &'a Queue, operation: Operation, image: &'a Image) -> V
 /// `None` once the queue is deleted. Writing to a stream of subjects needs an ACL that allows it: every client of NATS
 /// may publish to the exchange that leads there.
 pub fn on_topic_of<'a>(queue: &Queue, operation: Operation, image: &'a Image) -> Option<Right<'a>> {
-    let kind =
-        if operation == Write && image.subject_stream(queue).is_some() { Kind::Topic } else { Kind::TopicOfQueue };
+    let kind = if operation == Write && image.streams().subject_stream(queue).is_some() {
+        Kind::Topic
+    } else {
+        Kind::TopicOfQueue
+    };
     image.topic_by_id(queue.topic).map(|topic| operation.on(Resource::new(kind, &topic.name)))
 }
 

@@ -110,7 +110,7 @@ fn configuring<'a>(
 ) -> Vec<Right<'a>> {
     let mut rights = vec![AlterConfigs.on(configured(resource))];
     if let ConfigResource::Group(group) = resource {
-        let known = image.group_value(group, DEAD_LETTER_TOPIC, None);
+        let known = image.configs().group_value(group, DEAD_LETTER_TOPIC, None);
         for topic in letter_topics.filter(|topic| !topic.is_empty() && topic.as_str() != known) {
             rights.extend([Read.on(Resource::group(group)), Write.on(Resource::topic(topic))]);
         }

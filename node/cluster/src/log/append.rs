@@ -149,7 +149,7 @@ impl Log {
         let image = self.image();
         let topic = image.topic_by_id(local.placement().id).ok_or(Error::UnknownPartition)?;
         check_mirror(self, &image, topic, local)?;
-        let stamp = image.is_log_append_time(topic, Some(self.node_id()));
+        let stamp = image.configs().is_log_append_time(topic, Some(self.node_id()));
 
         let bytes = batches.iter().map(Bytes::len).sum();
         let admission = self.budget.admit(bytes).ok_or(Error::Busy)?;

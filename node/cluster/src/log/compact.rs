@@ -132,7 +132,7 @@ impl Log {
     fn compaction_of(&self, local: &LocalPartition) -> Option<Rules> {
         let rules = |image: &Image, topic: &Topic| {
             let is_queue = image.queue_of_topic(topic.id).is_some();
-            image.compaction(topic, Some(self.node_id())).filter(|_| !is_queue)
+            image.configs().compaction(topic, Some(self.node_id())).filter(|_| !is_queue)
         };
         self.of_topic(local, rules).flatten()
     }

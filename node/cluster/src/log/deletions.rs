@@ -21,7 +21,7 @@ pub(super) fn may_use_reserve(base: &Base, local: &LocalPartition, batches: &[By
     let only_deletes = match image.queue_of_topic(topic.id) {
         Some(queue) => queue.kind().has_subjects() && batches.iter().cloned().all(has_only_nats_deletions),
         None => {
-            image.cleans_up_by("compact", topic, Some(base.node_id()))
+            image.configs().cleans_up_by("compact", topic, Some(base.node_id()))
                 && batches.iter().cloned().all(has_only_tombstones)
         }
     };

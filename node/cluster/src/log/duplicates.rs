@@ -40,14 +40,14 @@ pub fn append_checking_duplicate(
 
 /// Whether a partition that this node leads has the state of a producer, and therefore checks its sequence numbers.
 pub fn knows_producer(log: &Log, partition: PartitionRef, id: i64) -> bool {
-    let Ok(local) = log.led(partition, None) else { return false };
+    let Ok(local) = log.led_partition(partition, None) else { return false };
     local.raft().partition(|machine| machine.producers().get(id).is_some()) == Some(true)
 }
 
 /// If retention or compaction has removed records of the original at `offset`, the batch counts as a retry.
 async fn check_retry(log: &Log, partition: PartitionRef, mut batch: Bytes, offset: i64) -> Result<(), Error> {
     let batch = Batch::take(&mut batch).map_err(|_| Error::Rejected(AppendError::InvalidRecord))?;
-    let local = log.led(partition, None)?;
+    let local = log.led_partition(partition, None)?;
     let Some(stored) = log.stored_batch(&local, offset).await? else { return Ok(()) };
     let is_compacted = stored.header().record_count != batch.header().record_count;
     if is_compacted || have_same_records(&stored, &batch, are_compatible) {
@@ -71,7 +71,7 @@ impl Log {
         offset: i64,
     ) -> Result<bool, Error> {
         let batch = Batch::take(&mut batch).map_err(|_| Error::Rejected(AppendError::InvalidRecord))?;
-        let local = self.led(partition, None)?;
+        let local = self.led_partition(partition, None)?;
         if !local.raft().knows_end() {
             return Err(Error::Busy);
         }

@@ -38,7 +38,7 @@ impl Log {
     /// The local replica, if it leads and `epoch` (the client's idea of it) is current. The epoch is checked first, as
     /// Kafka does.
     #[doc(hidden)]
-    pub fn led(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
+    pub fn led_partition(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
         let group = self.group(partition)?;
         let Some(local) = self.router.local(group) else {
             return Err(Error::NotLeader { leader: self.leader(group) });
@@ -60,7 +60,7 @@ impl Log {
 
     /// The local replica, if it leads or may still do so: its actor holds appends until that is clear.
     pub(super) fn appendable(&self, partition: PartitionRef) -> Result<Arc<LocalPartition>, Error> {
-        self.led(partition, None).or_else(|error| {
+        self.led_partition(partition, None).or_else(|error| {
             let local = self.router.local(self.group(partition)?);
             local.filter(|local| self.router.may_still_lead(local)).ok_or(error)
         })

@@ -65,7 +65,7 @@ impl Log {
     /// # Errors
     /// Not the leader.
     pub fn producers(&self, partition: PartitionRef) -> Result<Vec<Producer>, Error> {
-        let local = self.led(partition, None)?;
+        let local = self.led_partition(partition, None)?;
         let known = local.raft().partition(|machine| {
             let with_open = |producer: &Producer| (producer.clone(), machine.open_transaction(producer.id));
             Vec::from_iter(machine.producers().iter().map(with_open))
@@ -89,7 +89,7 @@ impl Log {
     async fn led_with_end(&self, partition: PartitionRef, epoch: Option<i32>) -> Result<Arc<LocalPartition>, Error> {
         let deadline = Instant::now() + NEW_LEADER_TIMEOUT;
         loop {
-            let local = self.led(partition, epoch)?;
+            let local = self.led_partition(partition, epoch)?;
             if local.raft().knows_end() {
                 return Ok(local);
             }
@@ -206,7 +206,7 @@ impl Log {
     /// Not the leader, `before` above the high watermark, or the deadline.
     pub async fn delete_records(&self, partition: Permit<Delete, PartitionRef>, before: i64) -> Result<i64, Error> {
         let partition = partition.into_inner();
-        let local = self.led(partition, None)?;
+        let local = self.led_partition(partition, None)?;
         let bounds = bounds(&local)?;
         let out_of_range =
             Error::OffsetOutOfRange { log_start: bounds.log_start, high_watermark: bounds.high_watermark };

@@ -161,7 +161,7 @@ impl AdmittedRecord {
 
 /// Rejects a topic whose stream takes no produced record. The state machine decides this too, but not for a dry run.
 fn check_stream(image: &Image, topic: &Topic) -> Result<(), UnmetCondition> {
-    match image.queue_of_topic(topic.id).and_then(|queue| image.subject_stream(queue)) {
+    match image.queue_of_topic(topic.id).and_then(|queue| image.streams().subject_stream(queue)) {
         Some(stream) if stream.limits.is_sealed => Err(UnmetCondition::Sealed),
         Some(stream) if stream.limits.is_indexed => Err(UnmetCondition::NeedsKey),
         _ => Ok(()),

@@ -34,7 +34,7 @@ impl<'a> RackReader<'a> {
         if self.is_local {
             return None;
         }
-        let local = self.log.led(partition, None).ok().filter(|local| local.shard().is_none())?;
+        let local = self.log.led_partition(partition, None).ok().filter(|local| local.shard().is_none())?;
 
         let image = self.log.image();
         let is_candidate = |voter: &ReplicaId| {

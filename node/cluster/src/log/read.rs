@@ -51,7 +51,7 @@ impl Log {
     /// # Errors
     /// Not the leader, epoch checks (KIP-320), offset outside the log, or not available yet on a new leader.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadResult, Error> {
-        let local = self.led(*request.partition, request.leader_epoch)?;
+        let local = self.led_partition(*request.partition, request.leader_epoch)?;
         if !local.raft().knows_end() {
             return Err(Error::OffsetNotAvailable);
         }

@@ -92,7 +92,8 @@ async fn check(context: &Context, image: &Image, local: Arc<LocalPartition>, def
 
 /// Applies a `producer.id.expiration.ms` of less than a day. The state machine always expires a producer after a day.
 async fn expire_producers(context: &Context, image: &Image, raft: &raft::Group) {
-    let configured_ms = image.broker_value(PRODUCER_ID_EXPIRATION, Some(context.node)).parse().unwrap_or(i64::MAX);
+    let configured_ms =
+        image.configs().broker_value(PRODUCER_ID_EXPIRATION, Some(context.node)).parse().unwrap_or(i64::MAX);
     if configured_ms >= limits::PRODUCER_EXPIRATION_MS || image.require(Level::V6).is_err() {
         return;
     }

@@ -21,12 +21,12 @@ pub(super) struct Rules {
 impl Rules {
     /// The rules on `node`, whose own configs replace those of the cluster.
     pub(super) fn of(image: &Image, topic: &Topic, node: Option<NodeId>) -> Self {
-        let number = |name| image.topic_value(topic, name, node).parse().unwrap_or(i64::MAX);
+        let number = |name| image.configs().topic_value(topic, name, node).parse().unwrap_or(i64::MAX);
         let limits = || (number("message.timestamp.before.max.ms"), number("message.timestamp.after.max.ms"));
         Self {
-            bytes_max: image.max_message_bytes(topic, node),
-            clock_ms: (!image.is_log_append_time(topic, node)).then(limits),
-            keyed: image.cleans_up_by("compact", topic, node),
+            bytes_max: image.configs().max_message_bytes(topic, node),
+            clock_ms: (!image.configs().is_log_append_time(topic, node)).then(limits),
+            keyed: image.configs().cleans_up_by("compact", topic, node),
         }
     }
 

@@ -49,7 +49,7 @@ impl Log {
 
         // A reader that takes whole steps does not come back for the entries that it has passed.
         if let Some(resume) = resume.filter(|_| max_bytes >= STEP_BYTES) {
-            self.reader.forget(local.group(), place.index..resume.index);
+            self.log_reader.forget(local.group(), place.index..resume.index);
         }
         Ok(resume)
     }
@@ -136,7 +136,7 @@ impl Log {
     async fn entries(&self, local: &LocalPartition, scan: &Scan, upto: u64) -> Result<Option<Vec<LogEntry>>, Error> {
         let index = scan.place.index;
         let end = if scan.place.end.is_some() { index } else { upto } + 1;
-        match self.reader.entries_aside(local.group(), index, end, scan.step_bytes).await {
+        match self.log_reader.entries_aside(local.group(), index, end, scan.step_bytes).await {
             Ok(entries) => {
                 Ok(Some(entries).filter(|entries| entries.first().is_some_and(|first| first.index == index)))
             }

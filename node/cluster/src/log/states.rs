@@ -81,7 +81,7 @@ impl Log {
         }
 
         let local = self.current_leader(log).ok()?;
-        let offset = self.offset_of(&local, position).await.ok()?;
+        let offset = self.offset_at_position(&local, position).await.ok()?;
         let bounds = bounds(&local).ok()?;
         Some(LogState { start: bounds.log_start, end: bounds.high_watermark, offset, ..self.raft_state(local.raft()) })
     }
@@ -94,7 +94,7 @@ impl Log {
     /// The offset of a position in a local log. The end and a time stop at the last stable offset, so that a seek or a
     /// reset skips no part of a transaction that commits later.
     #[doc(hidden)]
-    pub async fn offset_of(&self, local: &LocalPartition, position: SeekTo) -> Result<i64, Error> {
+    pub async fn offset_at_position(&self, local: &LocalPartition, position: SeekTo) -> Result<i64, Error> {
         self.offset_for(local, position, Isolation::Committed).await
     }
 
@@ -130,7 +130,7 @@ impl Log {
             start: 0,
             end: 0,
             offset: 0,
-            bytes: self.reader.group_bytes(raft.id()),
+            bytes: self.log_reader.group_bytes(raft.id()),
             term: status.term,
             committed: metrics.committed.unwrap_or(0),
             asleep: raft.is_asleep(),

@@ -64,7 +64,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
     if request.is_confirmed() {
         return Ok(begun(cluster.rebalance(leaders_only).await?));
     }
-    let plan = request.rooms.cluster.plan_rebalance(leaders_only).await;
+    let plan = request.rooms.cluster.planner().plan_rebalance(leaders_only).await;
     let loads = html! {
         @for (node, after) in &plan.after {
             @let before = plan.before.get(node).copied().unwrap_or_default();
@@ -94,7 +94,7 @@ async fn drain(request: &Request) -> Result<Step> {
     if request.is_confirmed() {
         return Ok(begun(cluster.drain(id, false).await?.operation));
     }
-    request.rooms.cluster.plan_drain(id, false).await?;
+    request.rooms.cluster.operations().plan_drain(id, false).await?;
     let leads = counted(leads as u64, "partition leader");
     Ok(Step::Plan(paragraph(format!(
         "Node {id} transfers {leads} to other nodes and keeps its data. You can then stop the node."

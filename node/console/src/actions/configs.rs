@@ -67,8 +67,12 @@ async fn configure(request: &Request, resource: ConfigResource, offers: &[Offer]
         }
     }
 
-    let changes =
-        request.rooms.cluster.change_configs(&request.caller, resource, set, unset, !request.is_confirmed()).await?;
+    let changes = request
+        .rooms
+        .cluster
+        .settings()
+        .change_configs(&request.caller, resource, set, unset, !request.is_confirmed())
+        .await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Changed {}.", counted(changes.len() as u64, "config")), next));
     }

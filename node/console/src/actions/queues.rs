@@ -108,7 +108,7 @@ async fn redrive(request: &Request) -> Result<Step> {
 }
 
 async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<Markup> {
-    let origins = request.rooms.queues.origins(queue, wanted as usize).await?;
+    let origins = request.rooms.queues.inspection().origins(queue, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {
         @for (origin, messages) in &origins {

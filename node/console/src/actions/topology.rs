@@ -113,7 +113,7 @@ async fn create_topic(request: &Request) -> Result<Step> {
     }
     let configs = topic.configs.clone();
 
-    let topic = request.rooms.cluster.create_topic(&request.caller, topic, !request.is_confirmed()).await?;
+    let topic = request.rooms.cluster.topics().create(&request.caller, topic, !request.is_confirmed()).await?;
     if topic.replication == 2 {
         notes.push(format!("A topic with two replicas is unavailable while either replica is down. {RAISE_REPLICAS}"));
     }
@@ -141,7 +141,7 @@ async fn delete_topic(request: &Request) -> Result<Step> {
             }
         }));
     }
-    request.rooms.cluster.delete_topic(&request.caller, topic.id).await?;
+    request.rooms.cluster.topics().delete(&request.caller, topic.id).await?;
     Ok(Step::Done(format!("Deleted topic {}.", topic.name), url("topics", &[])))
 }
 
@@ -154,13 +154,13 @@ async fn create_queue(request: &Request) -> Result<Step> {
         auto_delete: false,
         arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
-    may_change(request, request.rooms.queues.preview_queue(&wanted)?)?;
+    may_change(request, request.rooms.queues.topology().preview_queue(&wanted)?)?;
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    let queue = request.rooms.queues.declare_queue_of(&request.caller, wanted).await?;
+    let queue = request.rooms.queues.reports().declare_queue_of(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
 }
 
@@ -178,7 +178,7 @@ async fn delete_queue(request: &Request) -> Result<Step> {
         }));
     }
     request.rooms.access.throttle_of(&request.caller).mutate().await;
-    request.rooms.queues.delete_this_queue(&queue).await?;
+    request.rooms.queues.topology().delete_this_queue(&queue).await?;
     Ok(Step::Done(format!("Deleted {} {}.", queue.kind(), queue.name), url(section_of(queue.kind()), &[])))
 }
 
@@ -200,22 +200,26 @@ async fn create_exchange(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    request.rooms.queues.declare_exchange(&request.caller, request.vhost(), name, spec).await?;
+    request.rooms.queues.topology().declare_exchange(&request.caller, request.vhost(), name, spec).await?;
     Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
 }
 
 async fn delete_exchange(request: &Request) -> Result<Step> {
     let name = request.text("exchange");
     request.authorize(Configure, Resource::exchange(request.vhost(), name))?;
-    let exchange =
-        request.rooms.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
+    let exchange = request
+        .rooms
+        .queues
+        .topology()
+        .exchange(request.vhost(), name)
+        .ok_or_else(|| Failure::missing("exchange", name))?;
     if !request.is_confirmed() {
         let bindings = counted(exchange.bindings.len() as u64, "binding");
         return Ok(Step::Warning(paragraph(format!(
             "Deletes the exchange and its {bindings}. No queues are deleted."
         ))));
     }
-    request.rooms.queues.delete_exchange(&request.caller, request.vhost(), name, false).await?;
+    request.rooms.queues.topology().delete_exchange(&request.caller, request.vhost(), name, false).await?;
     Ok(Step::Done(format!("Deleted exchange {name}."), url("exchanges", &[])))
 }
 
@@ -225,13 +229,13 @@ async fn bind(request: &Request) -> Result<Step> {
         let picture = bindings(request, request.vhost(), &[&binding], false);
         return Ok(Step::Plan(html! { p { "Adds this binding:" } (picture) }));
     }
-    request.rooms.queues.bind(&request.caller, request.vhost(), binding).await?;
+    request.rooms.queues.topology().bind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
 async fn unbind(request: &Request) -> Result<Step> {
     let typed = binding(request)?;
-    let source = request.rooms.queues.exchange(request.vhost(), &typed.source);
+    let source = request.rooms.queues.topology().exchange(request.vhost(), &typed.source);
     let source = source.ok_or_else(|| Failure::missing("exchange", &typed.source))?;
 
     let mut candidates =
@@ -249,7 +253,7 @@ async fn unbind(request: &Request) -> Result<Step> {
             html! { p { "Removes this binding:" } (bindings(request, request.vhost(), &[&binding], false)) },
         ));
     }
-    request.rooms.queues.unbind(&request.caller, request.vhost(), binding).await?;
+    request.rooms.queues.topology().unbind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
@@ -272,7 +276,7 @@ fn binding(request: &Request) -> Result<Binding> {
         arguments: arguments(request, ArgumentsOf::Binding, drop)?,
     });
     may_change(request, TopologyChange::Bind(binding.clone()))?;
-    request.rooms.image().check_not_subject(request.vhost(), &binding)?;
+    request.rooms.image().streams().check_not_subject(request.vhost(), &binding)?;
     Ok(binding)
 }
 

@@ -68,7 +68,7 @@ async fn create_vhost(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}” if it does not exist."))));
     }
-    request.rooms.queues.add_vhost(&request.caller, name).await?;
+    request.rooms.queues.topology().add_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("The virtual host “{name}” exists."), url("vhosts", &[])))
 }
 
@@ -84,7 +84,7 @@ async fn delete_vhost(request: &Request) -> Result<Step> {
         let message = format!("Deletes {logs}, {exchanges}, all policies and all messages. This cannot be undone.");
         return Ok(Step::Warning(paragraph(message + " All connections to this virtual host will be closed.")));
     }
-    request.rooms.queues.drop_vhost(&request.caller, name).await?;
+    request.rooms.queues.topology().drop_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("Deleted the virtual host “{name}”."), url("vhosts", &[])))
 }
 
@@ -114,7 +114,7 @@ async fn set_policy(request: &Request) -> Result<Step> {
             p { "The policy takes effect immediately. A length limit or TTL can permanently delete messages." }
         }));
     }
-    request.rooms.queues.set_policy(&request.caller, wanted).await?;
+    request.rooms.queues.topology().set_policy(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Set policy {name}."), url("policies", &[])))
 }
 
@@ -126,13 +126,20 @@ async fn delete_policy(request: &Request) -> Result<Step> {
             format!("Deletes the policy, which applies to {queues}. The next matching policy will apply instead.");
         return Ok(Step::Warning(paragraph(message)));
     }
-    request.rooms.queues.drop_policy(&request.caller, request.vhost(), name).await?;
+    request.rooms.queues.topology().drop_policy(&request.caller, request.vhost(), name).await?;
     Ok(Step::Done(format!("Deleted policy {name}."), url("policies", &[])))
 }
 
 fn policy(request: &Request, name: &str) -> Result<PolicyReport> {
     let is_it = |report: &PolicyReport| report.policy.vhost == request.vhost() && report.policy.name == name;
-    request.rooms.queues.policy_reports().into_iter().find(is_it).ok_or_else(|| Failure::missing("policy", name))
+    request
+        .rooms
+        .queues
+        .topology()
+        .policy_reports()
+        .into_iter()
+        .find(is_it)
+        .ok_or_else(|| Failure::missing("policy", name))
 }
 
 async fn close_connection(request: &Request) -> Result<Step> {

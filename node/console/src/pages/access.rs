@@ -22,7 +22,7 @@ const DETAILS: [[&str; 3]; 4] = [
 ];
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let missing = request.rooms.cluster.missing_rights().await;
+    let missing = request.rooms.cluster.security().missing_rights().await;
     let security = request.rooms.image().security().clone();
     let switches = request.rooms.access.switches();
     let (tone, mode, refusals) = match switches.authorization {
@@ -125,7 +125,7 @@ fn decide(request: &Request, user: &str) -> Result<Decision> {
     let kind = Kind::named(request.text("kind")).ok_or_else(|| word("kind"))?;
     let address = request.given("host").map(str::parse).transpose().map_err(Failure::invalid)?;
     let resource = Resource::named(kind, request.text("name"), request.vhost(), request.given("key"));
-    Ok(request.rooms.cluster.decide(Asker { user, address }, operation, resource))
+    Ok(request.rooms.cluster.security().decide(Asker { user, address }, operation, resource))
 }
 
 fn users(request: &Request, security: &Security) -> Markup {

@@ -84,7 +84,7 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
 pub async fn entry_rows(request: &Request, entries: &Entries) -> Result<Markup> {
     let filter = request.given("filter");
     let query = EntryQuery { from: request.number("at")?, newest_first: true, limit: ROWS, filter };
-    let page = request.rooms.queues.entries(&entries.stream, query).await?;
+    let page = request.rooms.queues.inspection().entries(&entries.stream, query).await?;
     let end = html! {
         span { @if page.entries.is_empty() { "No entries found on this page." } @else { "Newest first." } }
         @if query.from.is_some() { (button(&request.with(&[("at", "")]), "Newest")) }

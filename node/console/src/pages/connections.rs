@@ -21,7 +21,8 @@ const BUSIEST: usize = 5;
 pub async fn list(request: &Request) -> Result<Page> {
     let node = request.number::<u32>("node")?;
     let cluster = &request.rooms.cluster;
-    let (all, blocked) = tokio::join!(cluster.gather_clients(ClientScope::All), cluster.blocked_connections());
+    let (all, blocked) =
+        tokio::join!(cluster.connections().gather_clients(ClientScope::All), cluster.connections().blocked());
     let is_wanted = wanted(request);
     let matches = request.filter();
     let clients = all.rows.iter().filter(|it| is_wanted(&it.connection) || matches(&it.protocol));
@@ -67,7 +68,7 @@ pub async fn list(request: &Request) -> Result<Page> {
         (narrowed(request, "node", "Showing only connections to node"))
         (users)
         (card("Open connections", listing.table("No connections found.", rows)))
-        @if let Some(quotas) = cluster.quotas(&request.caller).ok().filter(|quotas| !quotas.is_empty()) {
+        @if let Some(quotas) = cluster.settings().quotas(&request.caller).ok().filter(|quotas| !quotas.is_empty()) {
             (card("Quotas", quota_table(request, &quotas)))
         }
     };
@@ -112,7 +113,7 @@ pub async fn channels(request: &Request) -> Result<Page> {
     all.by_connection.retain(|(connection, _)| is_wanted(connection));
 
     let body = html! {
-        (incomplete(request.rooms.cluster.lacking_clients(|node| request.rooms.is_alive(node)).as_deref()))
+        (incomplete(request.rooms.cluster.connections().missing_nodes_warning(|node| request.rooms.is_alive(node)).as_deref()))
         div.card { (channel_table(request, &all)) }
     };
     Ok(Page::live("connections", "Channels", html! { (filter(request)) (button("connections", "Connections")) }, body))
@@ -122,7 +123,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let (found, mut channels, blocked) = tokio::join!(
         request.connection(),
         request.rooms.queues.delivery().reports().channels(None),
-        request.rooms.cluster.blocked_connections()
+        request.rooms.cluster.connections().blocked()
     );
     let found = found?;
     let connection = &found.connection;

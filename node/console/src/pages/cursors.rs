@@ -35,7 +35,7 @@ pub async fn one(request: &Request) -> Result<Page> {
     let mut found = BTreeMap::new();
     if let (Some(entries), Some(Ok(peeked))) = (&entries, &peeked) {
         let offsets: Vec<i64> = peeked.iter().map(|message| message.offset).collect();
-        found = request.rooms.queues.entries_at(&entries.stream, offsets).await?;
+        found = request.rooms.queues.inspection().entries_at(&entries.stream, offsets).await?;
     }
     let mut previews = Previews::default();
     if let (None, Some(Ok(peeked))) = (&entries, &peeked) {

@@ -49,8 +49,12 @@ pub fn list(request: &Request) -> Page {
 
 pub fn one(request: &Request) -> Result<Page> {
     let name = request.text("exchange");
-    let exchange =
-        request.rooms.queues.exchange(request.vhost(), name).ok_or_else(|| Failure::missing("exchange", name))?;
+    let exchange = request
+        .rooms
+        .queues
+        .topology()
+        .exchange(request.vhost(), name)
+        .ok_or_else(|| Failure::missing("exchange", name))?;
     let body = html! {
         (figures(&[
             ("Type", exchange.spec.type_name().to_owned()),
@@ -82,7 +86,7 @@ fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
         let is_source = matches(&exchange.name);
         let is_wanted = |binding: &&Binding| {
             is_source
-                || matches(image.subject_of(vhost, binding).unwrap_or(&binding.key))
+                || matches(image.streams().subject_of(vhost, binding).unwrap_or(&binding.key))
                 || matches(binding.destination.name())
         };
         all.extend(exchange.bindings.bindings().filter(is_wanted).map(|binding| (*vhost, binding)));

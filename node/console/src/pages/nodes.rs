@@ -58,7 +58,8 @@ pub fn table(request: &Request, nodes: &[NodeReport]) -> Markup {
 
 pub async fn one(request: &Request) -> Result<Page> {
     let node = request.node()?;
-    let (all, mut found) = tokio::join!(request.rooms.cluster.nodes_with_state(), request.rooms.monitor.health());
+    let (all, mut found) =
+        tokio::join!(request.rooms.cluster.nodes().list_with_state(), request.rooms.monitor.health());
     let node = all.into_iter().find(|other| other.id == node.id).unwrap_or(node);
     found.retain(|finding| finding.node() == Some(node.id.0));
 

@@ -37,7 +37,7 @@ pub async fn page(request: &Request) -> Result<Page> {
 
 /// Empty until the first string is set.
 async fn strings(request: &Request) -> Markup {
-    let Some(state) = request.rooms.queues.strings_state().await.transpose() else { return html! {} };
+    let Some(state) = request.rooms.queues.streams().strings_state().await.transpose() else { return html! {} };
     let state = state.ok();
     let body = html! {
         @if state.is_some_and(|state| state.is_restoring) {

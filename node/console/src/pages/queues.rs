@@ -49,7 +49,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     });
 
     let has_deaths = queues.iter().any(|queue| stats(queue).is_some_and(|stats| stats.dead.all() > 0));
-    let mut routes = if has_deaths { request.rooms.queues.dead_letter_routes().await } else { Vec::new() };
+    let mut routes = if has_deaths { request.rooms.queues.inspection().dead_letter_routes().await } else { Vec::new() };
     routes.retain(|route| all_stats.get(&route.target).is_some_and(|stats| stats.counts.ready > 0));
 
     let rows = html! {
@@ -106,14 +106,14 @@ pub async fn one(request: &Request) -> Result<Page> {
         }
     };
     let (report, cursor, consumers, charts) = tokio::join!(
-        request.rooms.queues.queue_report(&queue),
+        request.rooms.queues.reports().queue(&queue),
         cursor,
         reports.consumers(&queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let mut targets = Vec::new();
     if report.stats.is_some_and(|stats| stats.dead.all() > 0) {
-        targets = request.rooms.queues.dead_letter_targets(&queue).await;
+        targets = request.rooms.queues.inspection().dead_letter_targets(&queue).await;
         targets.truncate(ROWS);
     }
     let dead_letters = dead_letters(request, &targets).await;
@@ -163,7 +163,7 @@ pub async fn one(request: &Request) -> Result<Page> {
 /// A stream has no cursor, so its messages are shown as the records of its topic.
 async fn stream(request: &Request, queue: &Queue) -> Page {
     let (report, consumers, charts) = tokio::join!(
-        request.rooms.queues.queue_report(queue),
+        request.rooms.queues.reports().queue(queue),
         request.rooms.queues.delivery().reports().consumers(queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
@@ -292,7 +292,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
     let body = html! {
         (table(&["Reason", "#Messages"], "No dead messages have been recorded.", rows))
         @for target in targets { p.note { "Dead letters were sent to " (queue_link(target)) "." } }
-        @if request.rooms.queues.rules(queue).arguments.dead_letter_exchange.is_none() {
+        @if request.rooms.queues.topology().rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }
     };

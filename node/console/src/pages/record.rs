@@ -57,7 +57,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let mut own_view = html! {};
     let mut has_body = true;
     if let Some(entries) = Entries::of(request, &topic) {
-        let found = request.rooms.queues.entries_at(&entries.stream, vec![record.offset]).await?;
+        let found = request.rooms.queues.inspection().entries_at(&entries.stream, vec![record.offset]).await?;
         own_view = entry_card(entries.form, found.get(&record.offset));
         has_body = record.value.is_some();
     }
@@ -236,7 +236,7 @@ fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Mark
             @let queue = text(&death["queue"]);
             @let keys: Vec<_> = death["routing-keys"].as_array().into_iter().flatten().map(text).collect();
             tr {
-                td.name { @match vhost.and_then(|vhost| request.rooms.queues.queue(vhost, &queue)) {
+                td.name { @match vhost.and_then(|vhost| request.rooms.queues.topology().queue(vhost, &queue)) {
                     Some(queue) => { (queue_link(&queue)) }
                     None => { (queue) }
                 } }

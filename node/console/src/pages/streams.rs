@@ -76,7 +76,7 @@ async fn in_own_words(request: &Request, queue: &Queue, form: EntryForm) -> Resu
     let image = request.rooms.image();
     let topic = image.topic_by_id(queue.topic).ok_or_else(|| Failure::missing("stream", &queue.name))?;
     let (report, cursors, entries, charts) = tokio::join!(
-        request.rooms.queues.queue_report(queue),
+        request.rooms.queues.reports().queue(queue),
         request.rooms.queues.delivery().reports().gather_cursors(&request.caller, Some(topic)),
         Box::pin(entries(request, topic, form)),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
@@ -100,7 +100,7 @@ async fn in_own_words(request: &Request, queue: &Queue, form: EntryForm) -> Resu
         div.pair { (sources(request, queue)) (settings(&report)) }
     };
 
-    let is_sealed = image.subject_stream(queue).is_some_and(|stream| stream.limits.is_sealed);
+    let is_sealed = image.streams().subject_stream(queue).is_some_and(|stream| stream.limits.is_sealed);
     let controls = html! {
         @if !is_sealed && form != EntryForm::Bucket {
             (button(&url("publish", &[("vhost", &queue.vhost), ("key", &queue.name)]), "Publish"))

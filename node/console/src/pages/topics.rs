@@ -142,7 +142,8 @@ pub async fn one(request: &Request) -> Result<Page> {
     let stream = image.queue_of_topic(topic.id).filter(|queue| queue.is_stream());
     if topic.is_internal() {
         pages.retain(|(page, _)| !matches!(*page, "produce" | "delete-topic"));
-    } else if stream.and_then(|queue| image.subject_stream(queue)).is_some_and(|rules| rules.limits.is_sealed) {
+    } else if stream.and_then(|queue| image.streams().subject_stream(queue)).is_some_and(|rules| rules.limits.is_sealed)
+    {
         pages.retain(|(page, _)| *page != "produce");
     }
     let controls = html! { @for (page, label) in pages { (button(&url(page, &[("topic", &topic.name)]), label)) } };
@@ -198,7 +199,7 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
 }
 
 fn replicas(request: &Request, placed: &Partition) -> Markup {
-    let behind = request.rooms.cluster.behind(placed.group);
+    let behind = request.rooms.cluster.replicas().behind(placed.group);
     html! {
         span.badges { @for node in placed.nodes() {
             @if !request.rooms.is_alive(node) { (badge("bad", &format!("{node} down"))) }
@@ -211,7 +212,9 @@ fn replicas(request: &Request, placed: &Partition) -> Markup {
 fn configs(request: &Request, topic: &Topic) -> Markup {
     let mut main = Vec::new();
     let mut others = Vec::new();
-    for config in request.rooms.image().describe_topic(topic, Some(request.rooms.node_id()), &Default::default()) {
+    for config in
+        request.rooms.image().configs().describe_topic(topic, Some(request.rooms.node_id()), &Default::default())
+    {
         let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
         let list = if is_main { &mut main } else { &mut others };
         list.push((config.name.to_owned(), optional(config.value.map(|value| settings::config(config.name, &value)))));

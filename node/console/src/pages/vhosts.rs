@@ -56,7 +56,7 @@ fn disk_quotas(request: &Request) -> Markup {
     if request.rooms.image().quotas().disk_limits().next().is_none() {
         return html! {};
     }
-    let Ok(quotas) = request.rooms.cluster.quotas(&request.caller) else { return html! {} };
+    let Ok(quotas) = request.rooms.cluster.settings().quotas(&request.caller) else { return html! {} };
     let matches = request.filter();
     let limits: Vec<_> = quotas.disk_limits().filter(|(tenant, _)| matches(&tenant.to_string())).collect();
 
@@ -78,7 +78,7 @@ fn disk_quotas(request: &Request) -> Markup {
 
 pub fn policies(request: &Request) -> Page {
     let matches = request.filter();
-    let mut reports = request.rooms.queues.policy_reports();
+    let mut reports = request.rooms.queues.topology().policy_reports();
     reports.retain(|report| matches(&report.policy.name) && request.shows_vhost(&report.policy.vhost));
 
     let heads = ["Policy", "Pattern", "=Definition", "Applies to", "#Priority", "#Queues", ""];

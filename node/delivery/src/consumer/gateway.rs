@@ -256,7 +256,7 @@ impl ConsumerGateway {
     /// nothing to the log and is cancel safe.
     pub async fn wait_idle(&self, cursor: &Permit<Read, NamedCursor>, last: &IdleClaim) -> Result<(), StreamError> {
         sleep(Duration::from_millis(last.wait_ms)).await;
-        Box::pin(self.streams.wait_for(&cursor.stream, Call::Describe)).await
+        Box::pin(self.streams.long_poll(&cursor.stream, Call::Describe)).await
     }
 
     /// Marks up to `count` dead messages as unread again, and returns their number. Other cursors are not affected.

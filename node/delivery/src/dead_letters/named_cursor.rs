@@ -87,7 +87,7 @@ pub(crate) fn share_target<'i>(image: &'i Image, name: &str, source: TopicId) ->
     match image.topic(name).filter(|topic| accepts_dead_letters(image, topic)) {
         None => Err(TargetError::Unusable),
         Some(topic) if topic.id == source => Err(TargetError::SameAsSource),
-        Some(topic) if image.takes_share_letters(name) => Ok(topic),
+        Some(topic) if image.configs().takes_share_letters(name) => Ok(topic),
         Some(_) => Err(TargetError::NotEnabled),
     }
 }
@@ -95,7 +95,8 @@ pub(crate) fn share_target<'i>(image: &'i Image, name: &str, source: TopicId) ->
 /// Returns whether `topic` can store dead letters. Internal topics cannot, and neither can compacted plain topics:
 /// compaction would drop dead letters without a key, and all but the last of each key.
 pub(crate) fn accepts_dead_letters(image: &Image, topic: &Topic) -> bool {
-    !topic.is_internal() && (image.queue_of_topic(topic.id).is_some() || image.compaction(topic, None).is_none())
+    !topic.is_internal()
+        && (image.queue_of_topic(topic.id).is_some() || image.configs().compaction(topic, None).is_none())
 }
 
 /// Returns the delivery count and the cause for a dead letter's headers.

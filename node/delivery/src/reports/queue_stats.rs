@@ -97,7 +97,7 @@ impl DeliveryReports {
     #[doc(hidden)]
     pub fn channels_here(&self, queue: Option<GroupId>) -> Channels {
         Channels {
-            by_connection: self.context.cluster().channels_here(queue),
+            by_connection: self.context.cluster().connections().channels_here(queue),
             single_active: self.single_active_here(queue),
         }
     }

@@ -354,12 +354,12 @@ impl StreamGateway {
     /// Waits until the log has grown past `seen`, the watermark of an earlier read (XREAD BLOCK). The wait survives
     /// elections, writes nothing to the log, and is cancel safe.
     pub async fn wait(&self, stream: &Permit<Read, StreamHandle>, seen: ReadWatermark) -> Result<(), StreamError> {
-        self.wait_for(stream, Call::Wait { cursor: None, seen }).await
+        self.long_poll(stream, Call::Wait { cursor: None, seen }).await
     }
 
     /// Repeats the long poll `call` until the leader reports a wake-up or a definite error occurs.
     #[doc(hidden)]
-    pub async fn wait_for(&self, stream: &StreamHandle, call: Call) -> Result<(), StreamError> {
+    pub async fn long_poll(&self, stream: &StreamHandle, call: Call) -> Result<(), StreamError> {
         loop {
             match self.call(stream, call.clone()).await {
                 Ok((Outcome::Woken(false), _)) | Err(StreamError::Unavailable(_)) => {}

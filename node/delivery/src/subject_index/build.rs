@@ -84,8 +84,12 @@ impl SubjectIndex {
         self.change_index(DerivedChange::Rows(Vec::new())).await?;
 
         let replica = self.log.local.raft().replica();
-        let stored =
-            self.log.context.reader.derived(self.log.local.group(), move |stored| rows::reach(stored, replica)).await;
+        let stored = self
+            .log
+            .context
+            .log_reader
+            .derived(self.log.local.group(), move |stored| rows::reach(stored, replica))
+            .await;
         let Some(reach) = stored.map_err(|_| CallError::Retry)? else {
             return self.change_index(DerivedChange::Clear).await.map(|()| 0);
         };
@@ -96,8 +100,8 @@ impl SubjectIndex {
     /// Adds the work to `progress` that appends, trims and compactions have caused since the last round.
     fn plan_index(&self, progress: &mut Progress) -> Result<()> {
         let group = self.log.local.group();
-        let indexed_bytes = self.log.context.reader.group_bytes_upto(group, progress.applied);
-        let tail_bytes = self.log.context.reader.group_bytes(group).saturating_sub(indexed_bytes);
+        let indexed_bytes = self.log.context.log_reader.group_bytes_upto(group, progress.applied);
+        let tail_bytes = self.log.context.log_reader.group_bytes(group).saturating_sub(indexed_bytes);
         let is_large = tail_bytes >= TAIL_BYTES.min(self.log.local.raft().segment().bytes);
 
         self.log.machine(|machine| {
@@ -151,7 +155,7 @@ impl SubjectIndex {
             return Ok(());
         }
         let left = span.clone();
-        let storage = &self.log.context.reader;
+        let storage = &self.log.context.log_reader;
         let first = storage.derived(self.log.local.group(), move |stored| rows::first_chunk(stored, left)).await;
         let Some((end, old)) = first.map_err(|_| CallError::Retry)? else {
             span.start = span.end;

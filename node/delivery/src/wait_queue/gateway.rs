@@ -158,7 +158,7 @@ impl WaitQueueGateway {
             return self
                 .0
                 .streams
-                .wait_for(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen })
+                .long_poll(&cursor.stream, Call::Wait { cursor: Some(cursor.name.clone()), seen })
                 .await;
         }
 

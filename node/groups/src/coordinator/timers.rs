@@ -47,7 +47,7 @@ impl Coordinator {
     /// The value of a numeric broker config on this node.
     pub(super) fn number(&self, key: &str) -> i64 {
         let image = self.context.image.borrow();
-        image.broker_value(key, Some(self.context.node)).parse().unwrap_or(0)
+        image.configs().broker_value(key, Some(self.context.node)).parse().unwrap_or(0)
     }
 
     /// The session timeout of a group's consumer-protocol members, or of a share group's members.
@@ -55,9 +55,9 @@ impl Coordinator {
         let is_share = self.read(|machine| machine.group(group).and_then(Group::share).is_some()) == Some(true);
         let (image, node) = (self.context.image.borrow(), self.context.node);
         if is_share {
-            return milliseconds(image.share_session_ms(group, node));
+            return milliseconds(image.configs().share_session_ms(group, node));
         }
-        milliseconds(image.group_value(group, "consumer.session.timeout.ms", Some(node)).parse().unwrap_or(0))
+        milliseconds(image.configs().group_value(group, "consumer.session.timeout.ms", Some(node)).parse().unwrap_or(0))
     }
 
     /// Restarts all session and phase timers, and proposes this node's limits for the shard.

@@ -156,7 +156,7 @@ impl Coordinator {
 
     fn guards_against_late(&self) -> bool {
         !planted::is(Bug::LateEndRuns)
-            && self.context.image.borrow().broker_value(LATE_END_GUARD, Some(self.context.node)) != "false"
+            && self.context.image.borrow().configs().broker_value(LATE_END_GUARD, Some(self.context.node)) != "false"
     }
 
     /// Late offsets would replace those of the next transaction. No InitProducerId tells the group's shard which

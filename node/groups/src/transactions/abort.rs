@@ -56,7 +56,7 @@ impl Groups {
     ) -> Result<(), NotAborted> {
         self.may_abort(caller)?;
         // "Nothing is open" needs a confirmed leader too.
-        let local = self.0.log.led(partition, None).map_err(|_| NotAborted::NotLeader)?;
+        let local = self.0.log.led_partition(partition, None).map_err(|_| NotAborted::NotLeader)?;
         confirm(&local).await.map_err(|_| NotAborted::NotLeader)?;
         let open = local.raft().partition(|log| log.open_transaction(producer.id));
         let open = open.flatten().ok_or(NotAborted::NotOpen)?;

@@ -86,7 +86,7 @@ fn last_ended(groups: &Groups, wanted: &Verification) -> Option<u64> {
     let mut last = 0_u64;
     for one in &wanted.participants.partitions {
         let partition = PartitionRef { topic: one.topic, index: one.partition };
-        let local = groups.0.log.led(partition, None).ok().filter(|local| local.raft().knows_end())?;
+        let local = groups.0.log.led_partition(partition, None).ok().filter(|local| local.raft().knows_end())?;
         last = last.max(local.raft().partition(|log| log.ended_number(producer_id))??);
     }
     for group in &wanted.participants.groups {

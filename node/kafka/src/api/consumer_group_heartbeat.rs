@@ -128,7 +128,8 @@ fn topic_partitions(owned: request::TopicPartitions) -> impl Iterator<Item = Top
 async fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
     let assigned = assigned(call, group, &member, beaten.assigned).await;
     let image = call.rooms().image();
-    let every = image.group_value(group, "consumer.heartbeat.interval.ms", Some(call.rooms().node_id())).parse();
+    let every =
+        image.configs().group_value(group, "consumer.heartbeat.interval.ms", Some(call.rooms().node_id())).parse();
     let leaves = beaten.epoch == LEAVES || beaten.epoch == LEAVES_FOR_NOW;
     ConsumerGroupHeartbeatResponse {
         member_id: Some(member.into()),

@@ -27,7 +27,7 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     let validate_only = request.validate_only;
     let timeout = clamp_timeout(request.timeout_ms);
     let deadline = Instant::now() + timeout;
-    let intake = call.rooms().cluster.config_intake().await;
+    let intake = call.rooms().cluster.settings().config_intake().await;
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
     let too_many = request.topics.iter().map(count).sum::<usize>() > PARTITIONS_MAX;
@@ -126,7 +126,8 @@ fn success(
         is_sensitive: described.key.is_sensitive(),
         ..Default::default()
     };
-    let described = || image.describe_topic(&topic, Some(call.rooms().node_id()), &statics).into_iter().map(entry);
+    let described =
+        || image.configs().describe_topic(&topic, Some(call.rooms().node_id()), &statics).into_iter().map(entry);
     CreatableTopicResult {
         topic_id: if validate_only { wire::kafka::Uuid::ZERO } else { uuid(topic.id) },
         num_partitions: created.partitions,

@@ -60,7 +60,7 @@ async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Res
     }
     let image = call.rooms().image();
     let node = Some(call.rooms().node_id());
-    if image.topic_by_id(partition.topic).is_some_and(|topic| !image.cleans_up_by("delete", topic, node)) {
+    if image.topic_by_id(partition.topic).is_some_and(|topic| !image.configs().cleans_up_by("delete", topic, node)) {
         return Err(ErrorCode::PolicyViolation);
     }
     call.rooms().log.delete_records(partition, asked.offset).await.map_err(|error| Verb::Append.code(&error))

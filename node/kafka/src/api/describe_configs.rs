@@ -3,7 +3,7 @@ use model::config;
 use model::controller::image::Configs;
 use model::controller::security::Resource;
 use model::controller::topology::LogKind;
-use model::controller::{ConfigResource, Described, Image};
+use model::controller::{ConfigResource, Described, EffectiveConfigs, Image};
 use node_cluster::access::DescribeConfigs;
 use node_cluster::{ADMIN_ADDRESS_CONFIG, ListenerKind};
 use wire::kafka::messages::describe_configs::{
@@ -52,7 +52,7 @@ fn read_only(name: &'static str, value: Str) -> DescribeConfigsResourceResult {
 /// Needs no right, as the addresses in Metadata need none.
 fn admin_address(call: &Call) -> Vec<DescribeConfigsResourceResult> {
     let rooms = call.rooms();
-    let found = rooms.cluster.node_address(rooms.node_id(), ListenerKind::Admin, call.client.via);
+    let found = rooms.cluster.nodes().address(rooms.node_id(), ListenerKind::Admin, call.client.via);
     let address = |(host, port): (String, u16)| {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     };
@@ -86,18 +86,18 @@ fn find<'a>(
     let this = rooms.node_id();
     match call.authorize(DescribeConfigs, resource(asked.resource_type, asked.resource_name.as_str())?)?.into_inner() {
         ConfigResource::Topic(name) => match image.topic(&name) {
-            Some(topic) => Ok(image.describe_topic(topic, Some(this), statics)),
+            Some(topic) => Ok(image.configs().describe_topic(topic, Some(this), statics)),
             None => Err(unknown_topic(&name)),
         },
         named @ (ConfigResource::Group(_) | ConfigResource::ClientMetrics(_)) => {
-            Ok(image.describe_named(&named, Some(this)))
+            Ok(image.configs().describe_named(&named, Some(this)))
         }
-        ConfigResource::Cluster => Ok(image.describe_broker(None, &Configs::new())),
+        ConfigResource::Cluster => Ok(image.configs().describe_broker(None, &Configs::new())),
         ConfigResource::Node(id) if id == this => {
-            let reauth = Image::describe_reauth(rooms.access.settings().login_lifetime.as_millis());
-            let mut described = image.describe_broker(Some(id), statics);
+            let reauth = EffectiveConfigs::describe_reauth(rooms.access.settings().login_lifetime.as_millis());
+            let mut described = image.configs().describe_broker(Some(id), statics);
             described.retain(|key| key.name != reauth.name);
-            Ok([described, image.describe_hours(id), vec![reauth]].concat())
+            Ok([described, image.configs().describe_hours(id), vec![reauth]].concat())
         }
         ConfigResource::Node(id) => {
             let words = format!("Unexpected broker id, expected {this} or empty string, but received {id}");
@@ -180,7 +180,7 @@ mod tests {
     fn described() -> Vec<Described<'static>> {
         let configs = Configs::from([("max.message.bytes".to_owned(), "77".to_owned())]);
         let topic = Topic { id: model::TopicId([1; 16]), name: "t".into(), configs, partitions: Vec::new() };
-        Image::default().describe_topic(&topic, None, &Configs::new())
+        Image::default().configs().describe_topic(&topic, None, &Configs::new())
     }
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
     fn a_key_is_called_by_kafkas_name_or_as_the_client_does() {
         let names = |keys: Option<&[&'static str]>| {
             let image = Image::default();
-            let described = image.describe_broker(None, &Configs::new());
+            let described = image.configs().describe_broker(None, &Configs::new());
             let configs = result(asked(keys), Ok(entries(described, PLAIN))).configs.into_iter();
             configs.map(|entry| entry.name.to_string()).filter(|name| name.contains("metadata.max")).collect::<Vec<_>>()
         };

@@ -25,7 +25,7 @@ pub(crate) async fn answer(call: Call, request: DescribeQuorumRequest) -> Descri
         return DescribeQuorumResponse { error_code: code.code(), ..Default::default() };
     }
 
-    let quorum = call.rooms().cluster.quorum(GroupId::CONTROLLER).await;
+    let quorum = call.rooms().cluster.leaders().quorum(GroupId::CONTROLLER).await;
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic, &quorum)).collect();
     let nodes = match &quorum {
         Ok(quorum) if call.version >= NODES_FROM => {
@@ -97,7 +97,7 @@ fn address(call: &Call, id: NodeId) -> Option<Node> {
         Some(extra) => (Str::from(extra.name.to_ascii_uppercase()), extra.registered_name()),
         None => (CONTROLLER_LISTENER, ListenerKind::Peer.name().to_owned()),
     };
-    let (host, port) = call.rooms().cluster.listener_address(id, &registered, call.client.via)?;
+    let (host, port) = call.rooms().cluster.nodes().listener_address(id, &registered, call.client.via)?;
     let listener = Listener { name, host: host.into(), port, ..Default::default() };
     Some(Node { node_id: node(id), listeners: vec![listener], ..Default::default() })
 }

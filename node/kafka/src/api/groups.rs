@@ -56,7 +56,7 @@ pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation:
 /// The node's `group.consumer.migration.policy`.
 pub(super) fn migration(call: &Call) -> Migration {
     let image = call.rooms().image();
-    let value = |key| image.broker_value(key, Some(call.rooms().node_id()));
+    let value = |key| image.configs().broker_value(key, Some(call.rooms().node_id()));
     let policy = value("group.consumer.migration.policy").to_ascii_lowercase();
     let allows = |way: &str| policy == way || policy == "bidirectional";
     let size_max = value("group.max.size").parse().unwrap_or(0);
@@ -106,7 +106,7 @@ pub(super) fn topic_partition(topic: &Topic, index: i32) -> Result<TopicPartitio
 /// The node's `offsets.metadata.max.bytes`.
 pub(super) fn metadata_max(call: &Call) -> usize {
     let image = call.rooms().image();
-    let value = image.broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
+    let value = image.configs().broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
     value.unwrap_or(usize::MAX)
 }
 

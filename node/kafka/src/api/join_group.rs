@@ -43,7 +43,8 @@ pub(crate) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupRe
 fn joining(call: &Call, request: JoinGroupRequest) -> Result<JoinRequest, ErrorCode> {
     let who = who(&request.group_id, &request.member_id, request.group_instance_id.as_ref(), -1)?;
     let image = call.rooms().image();
-    let number = |key| image.broker_value(key, Some(call.rooms().node_id())).parse::<i32>().unwrap_or(i32::MAX);
+    let number =
+        |key| image.configs().broker_value(key, Some(call.rooms().node_id())).parse::<i32>().unwrap_or(i32::MAX);
     let session = number("group.min.session.timeout.ms")..=number("group.max.session.timeout.ms");
     if !session.contains(&request.session_timeout_ms) {
         return Err(ErrorCode::InvalidSessionTimeout);

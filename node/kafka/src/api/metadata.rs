@@ -135,7 +135,7 @@ fn unknown(call: &Call, asked: MetadataRequestTopic, code: ErrorCode, may_create
         Some(_) if code == ErrorCode::TopicAuthorizationFailed => code,
         Some(name) if check_topic_name(name.as_str()).is_err() => ErrorCode::InvalidTopic,
         Some(name) if may_create => {
-            match call.rooms().cluster.auto_create(&call.caller, name.as_str(), &call.client.topics) {
+            match call.rooms().cluster.topics().auto_create(&call.caller, name.as_str(), &call.client.topics) {
                 AutoCreation::Pending => ErrorCode::LeaderNotAvailable,
                 AutoCreation::Forbidden => ErrorCode::TopicAuthorizationFailed,
                 AutoCreation::Refused => ErrorCode::PolicyViolation,

@@ -26,7 +26,8 @@ pub(crate) async fn answer(call: Call, request: ShareGroupHeartbeatRequest) -> S
 
     let image = call.rooms().image();
     let here = Some(call.rooms().node_id());
-    let interval_ms = image.group_value(request.group_id.as_str(), "share.heartbeat.interval.ms", here).parse();
+    let interval_ms =
+        image.configs().group_value(request.group_id.as_str(), "share.heartbeat.interval.ms", here).parse();
     ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: beaten.epoch,

@@ -35,7 +35,7 @@ impl ExpireIf {
 impl Keys {
     /// Returns how long a key has left to live (TTL), or `None` if the key does not exist.
     pub async fn key_lifetime(&self, caller: &Caller, key: &str) -> Result<Option<Lifetime>, KeyError> {
-        let stream = self.queues.stream_for(caller, Describe, key)?;
+        let stream = self.queues.streams().stream_for(caller, Describe, key)?;
         Ok(match stream {
             Some(stream) => Some(self.streams.stream_lifetime(&stream).await?),
             None => self.find_string(key, false).await?.map(|found| found.lifetime),
@@ -89,7 +89,7 @@ impl Keys {
 
         let stream = self.access.authorize(caller, Delete, stream.clone())?;
         if matches!(ttl_ms, Some(..=0)) {
-            self.queues.delete_stream(caller, &stream).await?;
+            self.queues.streams().delete(caller, &stream).await?;
             self.access.note_change(caller, format_args!("EXPIRE {} 0", stream.name()));
             return Ok(Some(true));
         }

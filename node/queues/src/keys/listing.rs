@@ -21,7 +21,7 @@ pub struct KeyPage {
 impl Keys {
     /// Returns one page of string keys, starting at the log offset `from`. Omits keys that the caller may not describe.
     pub async fn list_strings(&self, caller: &Caller, from: i64) -> Result<KeyPage, KeyError> {
-        let Some(log) = self.queues.strings_log() else { return Ok(KeyPage::default()) };
+        let Some(log) = self.queues.streams().strings_log() else { return Ok(KeyPage::default()) };
         let mut page = Box::pin(self.key_page(&log, from)).await?;
         page.keys.retain(|key| self.access.may(caller, Operation::Describe, &resource(key)));
         Ok(page)
@@ -29,7 +29,7 @@ impl Keys {
 
     /// The number of strings that the caller may describe.
     pub async fn count_strings(&self, caller: &Caller) -> Result<usize, KeyError> {
-        let Some(log) = self.queues.strings_log() else { return Ok(0) };
+        let Some(log) = self.queues.streams().strings_log() else { return Ok(0) };
         // Unless authorization is enforced, every key is visible, and the log has exactly one record per key.
         if self.access.switches().authorization != Authorization::Closed {
             return Ok(self.streams.describe(&Permit::node(log)).await?.length as usize);
@@ -48,7 +48,7 @@ impl Keys {
     /// Deletes all strings that were set before this call (FLUSHDB). If the caller may not write one of the strings,
     /// none is deleted.
     pub async fn flush_strings(&self, caller: &Caller) -> Result<(), KeyError> {
-        let Some(log) = self.queues.strings_log() else { return Ok(()) };
+        let Some(log) = self.queues.streams().strings_log() else { return Ok(()) };
         let end = self.streams.describe(&Permit::node(log.clone())).await?.next;
         let mut next = Some(0);
         while let Some(from) = next.filter(|from| *from < end) {

@@ -102,7 +102,7 @@ impl Keys {
             ValueTest::Absent => Some(0),
             ValueTest::Present | ValueTest::Equal(_) | ValueTest::Unequal(_) => return Ok(None),
         };
-        self.queues.strings_log().map(|log| self.append_string(caller, log, new, key_end)).transpose()
+        self.queues.streams().strings_log().map(|log| self.append_string(caller, log, new, key_end)).transpose()
     }
 
     pub async fn set_string(&self, caller: &Caller, new: &NewString<'_>) -> Result<SetOutcome, KeyError> {
@@ -151,7 +151,7 @@ impl Keys {
             let Some(found) = found else { return Ok(true) };
             return Ok(self.streams.erase_found(found).await?);
         }
-        let log = self.queues.ensure_strings_log().await?;
+        let log = self.queues.streams().ensure_strings_log().await?;
         let setting = self.append_string(caller, log, new, Some(found.map_or(0, |found| found.offset + 1)))?;
         setting.await
     }

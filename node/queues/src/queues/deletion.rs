@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::controller::topology::{KindRefusal, LogOperation, Queue};
+use node_cluster::Cluster;
 use node_cluster::access::{Caller, Configure, Permit};
-use node_delivery::{StreamError, StreamHandle};
+use node_delivery::{Delivery, StreamError, StreamHandle};
 use tokio::time::{Instant, sleep};
 
-use super::{ConsumeError, QueueCounts, Queues, TopologyFailure};
+use super::{ConsumeError, QueueCounts, QueueTopology, TopologyFailure};
 
 /// How long a deletion waits for the next dead letter to leave; enough for a target's change of leader.
 const LETTERS_STUCK: Duration = Duration::from_secs(5);
@@ -37,7 +38,19 @@ pub enum NotDeleted {
     Topology(#[from] TopologyFailure),
 }
 
-impl Queues {
+/// Deletes queues under the conditions that a client names.
+#[derive(Clone)]
+pub struct QueueDeletion {
+    cluster: Cluster,
+    delivery: Delivery,
+    topology: QueueTopology,
+}
+
+impl QueueDeletion {
+    pub(crate) fn new(cluster: Cluster, delivery: Delivery, topology: QueueTopology) -> Self {
+        Self { cluster, delivery, topology }
+    }
+
     /// Deletes the queue if it meets the conditions, and returns the number of its ready messages.
     pub async fn delete_queue_if(
         &self,
@@ -46,8 +59,8 @@ impl Queues {
         conditions: DeleteIf,
     ) -> Result<u64, NotDeleted> {
         // The conditions would not outlast a wait for a quota or for the election of a controller.
-        self.access().throttle_of(caller).mutate().await;
-        if (conditions.unused || conditions.empty) && !Box::pin(self.check_image_anew()).await {
+        self.cluster.access().throttle_of(caller).mutate().await;
+        if (conditions.unused || conditions.empty) && !Box::pin(self.cluster.check_image_anew()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()).into());
         }
         let counts = self.counts_after_letters(queue).await?;
@@ -68,15 +81,15 @@ impl Queues {
         caller: &Caller,
         queue: &Permit<Configure, Arc<Queue>>,
     ) -> Result<(), NotDeleted> {
-        self.access().throttle_of(caller).mutate().await;
+        self.cluster.access().throttle_of(caller).mutate().await;
         self.learn_seal(queue).await?;
-        self.image().check_kind(queue, LogOperation::AmqpDelete)?;
-        Ok(self.delete_this_queue(queue).await?)
+        self.cluster.image().check_kind(queue, LogOperation::AmqpDelete)?;
+        Ok(self.topology.delete_this_queue(queue).await?)
     }
 
     /// Brings this node's image up to date if another node may have sealed the stream.
     pub(super) async fn learn_seal(&self, queue: &Queue) -> Result<(), TopologyFailure> {
-        if queue.kind().has_subjects() && !Box::pin(self.check_image()).await {
+        if queue.kind().has_subjects() && !Box::pin(self.cluster.check_image()).await {
             return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));
         }
         Ok(())
@@ -84,15 +97,15 @@ impl Queues {
 
     /// Deletes the exclusive queue of a connection that has ended.
     pub async fn delete_owned(&self, queue: &Arc<Queue>) -> Result<(), TopologyFailure> {
-        if self.rules(queue).arguments.dead_letter_exchange.is_some() {
+        if self.topology.rules(queue).arguments.dead_letter_exchange.is_some() {
             let _deleted_anyway = self.counts_after_letters(queue).await;
         }
-        self.delete_this_queue(&Permit::node(queue.clone())).await
+        self.topology.delete_this_queue(&Permit::node(queue.clone())).await
     }
 
     async fn has_other_consumers(&self, queue: &Arc<Queue>) -> Result<bool, ConsumeError> {
         let log = StreamHandle::from_queue(queue.clone());
-        Box::pin(self.delivery().reports().has_other_consumers(log)).await.map_err(|error| match error {
+        Box::pin(self.delivery.reports().has_other_consumers(log)).await.map_err(|error| match error {
             StreamError::Deleted => ConsumeError::NotFound,
             other => ConsumeError::Unavailable(other.to_string()),
         })
@@ -103,7 +116,7 @@ impl Queues {
         let mut fewest = u64::MAX;
         let mut moved = Instant::now();
         loop {
-            let counts = self.delivery().queues().counts(queue).await?;
+            let counts = self.delivery.queues().counts(queue).await?;
             if counts.dead_pending < fewest {
                 fewest = counts.dead_pending;
                 moved = Instant::now();

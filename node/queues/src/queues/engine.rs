@@ -17,7 +17,7 @@ use super::headers::MessageHeaders;
 
 impl Topology for Queues {
     fn arguments(&self, queue: &Queue) -> Arguments {
-        self.rules(queue).arguments
+        self.topology().rules(queue).arguments
     }
 
     /// Leaves out the queues that would close a cycle. Empty if the exchange is missing.
@@ -39,7 +39,8 @@ impl Topology for Queues {
         // As in RabbitMQ, a headers exchange sees the headers that record this death.
         let letter = content.dead(death, exchange, rules.dead_letter_routing_key.as_deref());
         let headers = MessageHeaders(letter.properties.read());
-        let route = self.route(&queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
+        let route =
+            self.topology().route(&queue.vhost, exchange, &Routed { keys: &keys, headers: &headers, waits: false });
         let mut targets = route.unwrap_or_default().queues;
         targets.sort_by_key(|target| target.partition_group);
         targets.retain(|target| !content.goes_in_a_circle(death, &target.name));
@@ -47,12 +48,12 @@ impl Topology for Queues {
     }
 
     fn refresh(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { self.refresh_topology().await.is_ok() })
+        Box::pin(async { self.topology().refresh().await.is_ok() })
     }
 
     fn delete(&self, queue: Arc<Queue>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let deleted = self.delete_this_queue(&Permit::node(queue.clone())).await;
+            let deleted = self.topology().delete_this_queue(&Permit::node(queue.clone())).await;
             if let Err(error) = &deleted {
                 tracing::debug!(queue = queue.name, ?error, "failed to delete an expired or auto-delete queue");
             }

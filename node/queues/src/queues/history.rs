@@ -17,14 +17,15 @@ use node_base::AskError;
 use node_base::log_limit::LogLimit;
 use node_base::peer::refusal::RemoteError;
 use node_base::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
+use node_cluster::Cluster;
 use node_cluster::access::{Caller, Delete, Forbidden, Permit, Read};
-use node_delivery::{StreamError, StreamHandle};
+use node_cluster::log::Log;
+use node_delivery::{Delivery, StreamError, StreamHandle};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
 use self::shortage::{Sample, bytes_to_delete};
-use super::Queues;
 
 mod shortage;
 pub(super) mod tenants;
@@ -71,18 +72,30 @@ fn how_to_bound(kind: LogKind) -> &'static str {
     }
 }
 
-impl Queues {
+/// Measures and deletes the settled messages of queues.
+#[derive(Clone)]
+pub struct QueueHistory {
+    cluster: Cluster,
+    log: Log,
+    delivery: Delivery,
+}
+
+impl QueueHistory {
+    pub(crate) fn new(cluster: Cluster, log: Log, delivery: Delivery) -> Self {
+        Self { cluster, log, delivery }
+    }
+
     /// The bytes of a queue's history on each replica. A stream settles nothing, and so has none.
-    pub async fn history_bytes(&self, queue: &Queue) -> Result<u64, AskError> {
+    pub async fn bytes(&self, queue: &Queue) -> Result<u64, AskError> {
         if queue.is_stream() {
             return Ok(0);
         }
-        self.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
+        self.cluster.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
     #[doc(hidden)]
     pub fn history_bytes_here(&self, queue: GroupId) -> Result<u64, RemoteError> {
-        Ok(self.0.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
+        Ok(self.log.current_leader(queue)?.raft().history().iter().map(|stretch| stretch.bytes).sum())
     }
 
     /// Deletes a queue's history. `force` also deletes history that Kafka's clients may want to read.
@@ -97,22 +110,18 @@ impl Queues {
         }
 
         if force {
-            if let Some(topic) = self.image().topic_by_id(queue.topic) {
-                self.access().authorize(caller, Delete, topic)?;
+            if let Some(topic) = self.cluster.image().topic_by_id(queue.topic) {
+                self.cluster.access().authorize(caller, Delete, topic)?;
             }
         } else {
             if let Some(why) = why_shared(queue) {
                 return Err(NotTrimmed::Shared(why));
             }
-            let image = self.0.cluster.confirmed_image().await.ok_or(NotTrimmed::GroupsUnknown)?;
+            let image = self.cluster.confirmed_image().await.ok_or(NotTrimmed::GroupsUnknown)?;
             if self.committed_topics(&image).await.ok_or(NotTrimmed::GroupsUnknown)?.contains(&queue.topic) {
                 return Err(NotTrimmed::Shared("a consumer group has committed offsets on the queue's topic"));
             }
-            match self
-                .delivery()
-                .consumers()
-                .cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue))))
-                .await
+            match self.delivery.consumers().cursors_of(&Permit::node(StreamHandle::from_queue(Arc::clone(queue)))).await
             {
                 Ok(cursors) if !cursors.is_empty() => return Err(NotTrimmed::Shared("the queue has named cursors")),
                 Ok(_) | Err(StreamError::Level(_)) => {}
@@ -120,18 +129,18 @@ impl Queues {
             }
         }
 
-        let history_bytes_before = self.history_bytes(queue).await?;
-        self.ask_leader(queue.partition_group, Trim { queue: queue.partition_group, before: i64::MAX }).await?;
-        Ok(Trimmed { history_bytes_before, history_bytes_after: self.history_bytes(queue).await? })
+        let history_bytes_before = self.bytes(queue).await?;
+        self.cluster.ask_leader(queue.partition_group, Trim { queue: queue.partition_group, before: i64::MAX }).await?;
+        Ok(Trimmed { history_bytes_before, history_bytes_after: self.bytes(queue).await? })
     }
 
     /// Deletes history while this node's disk has less than 1.5 times its floor free. Never returns.
-    pub async fn reclaim_history(self) {
-        let floor = self.config.storage.disk_free_bytes_min;
+    pub async fn reclaim_when_disk_is_low(self) {
+        let floor = self.cluster.config.storage.disk_free_bytes_min;
         let wanted_free = floor.saturating_add(floor / 2);
         let logged = LogLimit::default();
         loop {
-            let lacking = wait_for_shortage(&self, wanted_free).await;
+            let lacking = self.wait_for_shortage(wanted_free).await;
             if self.reclaim(lacking, None, &logged).await.is_some() {
                 sleep(TRIM_DELAY).await;
             } else if logged.count("").is_some() {
@@ -147,7 +156,7 @@ impl Queues {
     /// For a disk quota, `only` lists the topics to delete from.
     async fn reclaim(&self, bytes: u64, only: Option<&BTreeSet<TopicId>>, logged: &LogLimit) -> Option<()> {
         let cause = if only.is_some() { "a disk quota is nearly reached" } else { "the disk is nearly full" };
-        let image = self.0.cluster.confirmed_image().await?;
+        let image = self.cluster.confirmed_image().await?;
         let committed = self.committed_topics(&image).await?;
         let mut stretches = self.reclaimable(&image);
         stretches.retain(|(topic, _)| !committed.contains(topic) && only.is_none_or(|only| only.contains(topic)));
@@ -156,7 +165,7 @@ impl Queues {
         let trim = async |(topic, before): (TopicId, i64)| {
             let Some(queue) = image.queue_of_topic(topic) else { return };
             let group = queue.partition_group;
-            let trimmed = self.ask_leader(group, Trim { queue: group, before }).await;
+            let trimmed = self.cluster.ask_leader(group, Trim { queue: group, before }).await;
             if trimmed.is_ok() && logged.count(&queue.name).is_some() {
                 tracing::warn!(
                     vhost = queue.vhost,
@@ -174,11 +183,11 @@ impl Queues {
     /// The history on this node's disk that may give way, unless a group has commits on its topic.
     fn reclaimable(&self, image: &Image) -> Vec<(TopicId, History)> {
         let mut stretches = Vec::new();
-        if image.broker_value(RECLAIM_HISTORY, Some(self.node_id())) != "true" {
+        if image.configs().broker_value(RECLAIM_HISTORY, Some(self.cluster.node_id())) != "true" {
             return stretches;
         }
 
-        for local in self.router.locals() {
+        for local in self.cluster.router.locals() {
             let Some(queue) = image.queue_of_topic(local.placement().id) else { continue };
             let has_cursors = local.raft().partition(|machine| machine.stream().cursor_count()) != Some(0);
             if why_shared(queue).is_none() && !has_cursors && !has_chosen_retention(image, queue.topic) {
@@ -191,56 +200,59 @@ impl Queues {
     /// The topics on which groups have committed offsets; `None` unless the leader of every shard answers.
     async fn committed_topics(&self, image: &Image) -> Option<BTreeSet<TopicId>> {
         let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
-        let asked = shards.iter().map(|shard| self.ask_leader(shard.group, CommittedTopics { shard: shard.group }));
+        let asked =
+            shards.iter().map(|shard| self.cluster.ask_leader(shard.group, CommittedTopics { shard: shard.group }));
         Some(try_join_all(asked).await.ok()?.into_iter().flatten().collect())
     }
-}
 
-/// Waits until history must be deleted for the disk to have `wanted_free` bytes free. Returns the bytes to delete.
-async fn wait_for_shortage(queues: &Queues, wanted_free: u64) -> u64 {
-    let mut since = Instant::now();
-    let mut previous = None;
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        let Some(sample) = sample_shortage(queues, wanted_free).await else {
-            since = Instant::now();
-            previous = None;
-            continue;
-        };
+    /// Waits until history must be deleted for the disk to have `wanted_free` bytes free. Returns the bytes to delete.
+    async fn wait_for_shortage(&self, wanted_free: u64) -> u64 {
+        let mut since = Instant::now();
+        let mut previous = None;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Some(sample) = self.sample_shortage(wanted_free).await else {
+                since = Instant::now();
+                previous = None;
+                continue;
+            };
 
-        let Some(earlier) = previous.replace(sample) else { continue };
-        let bytes = bytes_to_delete(wanted_free, [earlier, sample], since.elapsed());
-        if bytes > 0 {
-            return bytes;
+            let Some(earlier) = previous.replace(sample) else { continue };
+            let bytes = bytes_to_delete(wanted_free, [earlier, sample], since.elapsed());
+            if bytes > 0 {
+                return bytes;
+            }
         }
     }
-}
 
-/// Measures the disk if it is short of space and holds history that may be deleted. This asks no other node, because a
-/// disk can stay full for a long time.
-async fn sample_shortage(queues: &Queues, wanted_free: u64) -> Option<Sample> {
-    if queues.reader.disk_free().ok()? >= wanted_free || queues.reclaimable(&queues.image()).is_empty() {
-        return None;
-    }
-    let unpurged = unpurged_bytes(queues);
-    let disk = queues.reader.measure_disk_use().await.ok()?;
-    Some(Sample { disk, unpurged })
-}
-
-/// The bytes that this node's replicas are about to delete: the logs of deleted topics, and the entries below a log
-/// start whose purge is under way or waits for a backup.
-fn unpurged_bytes(queues: &Queues) -> u64 {
-    let image = queues.image();
-    let mut bytes = 0;
-    for local in queues.router.locals() {
-        let Some(space) = local.raft().space() else { continue };
-        if image.topic_by_id(local.placement().id).is_none() {
-            bytes += space.bytes;
-        } else if space.target.is_some() || space.is_copied {
-            bytes += space.bytes.saturating_sub(space.retained);
+    /// Measures the disk if it is short of space and holds history that may be deleted. This asks no other node,
+    /// because a disk can stay full for a long time.
+    async fn sample_shortage(&self, wanted_free: u64) -> Option<Sample> {
+        if self.cluster.log_reader.disk_free().ok()? >= wanted_free
+            || self.reclaimable(&self.cluster.image()).is_empty()
+        {
+            return None;
         }
+        let unpurged = self.unpurged_bytes();
+        let disk = self.cluster.log_reader.measure_disk_use().await.ok()?;
+        Some(Sample { disk, unpurged })
     }
-    bytes
+
+    /// The bytes that this node's replicas are about to delete: the logs of deleted topics, and the entries below a log
+    /// start whose purge is under way or waits for a backup.
+    fn unpurged_bytes(&self) -> u64 {
+        let image = self.cluster.image();
+        let mut bytes = 0;
+        for local in self.cluster.router.locals() {
+            let Some(space) = local.raft().space() else { continue };
+            if image.topic_by_id(local.placement().id).is_none() {
+                bytes += space.bytes;
+            } else if space.target.is_some() || space.is_copied {
+                bytes += space.bytes.saturating_sub(space.retained);
+            }
+        }
+        bytes
+    }
 }
 
 /// Why the queue's settled messages are meant for other readers too, if they are.
@@ -256,7 +268,7 @@ fn has_chosen_retention(image: &Image, topic: TopicId) -> bool {
     let Some(topic) = image.topic_by_id(topic) else { return true };
     let mut all = [&topic.configs, &image.settings.cluster].into_iter().chain(image.settings.nodes.values());
     let is_set = all.any(|configs| RETENTION_KEYS.iter().any(|key| configs.contains_key(*key)));
-    is_set || !image.cleans_up_by("delete", topic, None)
+    is_set || !image.configs().cleans_up_by("delete", topic, None)
 }
 
 /// The offset up to which to trim each queue, so that the oldest `bytes` of history go.

@@ -40,9 +40,9 @@ pub struct PublishRequest {
     pub body_bytes: u64,
     /// The mailbox in which the publisher takes direct replies, if it has one.
     pub mailbox: Option<ReplyAddress>,
-    /// See [`super::Message::unconfirmed`].
+    /// See [`crate::queues::Message::unconfirmed`].
     pub unconfirmed: bool,
-    /// See [`super::Message::allows_duplicate`].
+    /// See [`crate::queues::Message::allows_duplicate`].
     pub allows_duplicate: bool,
 }
 
@@ -192,7 +192,7 @@ impl Queues {
         if name.is_empty() {
             return Ok(());
         }
-        match self.exchange(vhost, name) {
+        match self.topology().exchange(vhost, name) {
             None => Err(InvalidMessage::NoExchange(name.to_owned(), vhost.to_owned())),
             Some(exchange) if exchange.spec.internal => {
                 Err(InvalidMessage::InternalExchange(name.to_owned(), vhost.to_owned()))

@@ -183,7 +183,7 @@ impl Redrive<'_> {
             (Some(to), _) => to.clone(),
             (None, None) => return Err(NotMoved::NoOrigin),
             (None, Some(name)) => {
-                let found = self.queues.queue(&self.from.vhost, &name);
+                let found = self.queues.topology().queue(&self.from.vhost, &name);
                 found.ok_or(NotMoved::OriginDeleted(name))?
             }
         };

@@ -13,11 +13,12 @@ use model::level::Level;
 use model::named::Named;
 use model::stream::Outline;
 use model::{TopicId, subject};
+use node_cluster::Cluster;
 use node_cluster::access::{Caller, Forbidden, Permit, Run, Write};
-use node_delivery::{LoadStep, StreamError, StreamHandle};
+use node_delivery::{Delivery, LoadStep, StreamError, StreamHandle};
 use serde::{Deserialize, Serialize};
 
-use super::{Declaration, Queues, StreamDeclaration, TopologyFailure};
+use super::{Declaration, QueueTopology, StreamDeclaration, StreamLogs, TopologyFailure};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RestoreRequest {
@@ -60,44 +61,61 @@ pub enum NotRestored {
     Stream(#[from] StreamError),
 }
 
-impl Queues {
+/// Prepares a stream for a restore from a backup, and loads its state.
+#[derive(Clone)]
+pub struct QueueRestore {
+    cluster: Cluster,
+    delivery: Delivery,
+    topology: QueueTopology,
+    streams: StreamLogs,
+}
+
+impl QueueRestore {
+    pub(crate) fn new(cluster: Cluster, delivery: Delivery, topology: QueueTopology, streams: StreamLogs) -> Self {
+        Self { cluster, delivery, topology, streams }
+    }
+
     /// Creates the stream, which stays sealed until [`LoadStep::End`].
-    pub async fn begin_restore(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
+    pub async fn begin(&self, caller: &Caller, request: RestoreRequest) -> Result<RestorePlan, NotRestored> {
         let RestoreRequest { cluster_id, mut stream, outline, dry_run } = request;
         let (vhost, name) = (stream.vhost.clone(), stream.name.clone());
         let topic = topic_name(&vhost, &name);
-        self.access().authorize(caller, Write, Resource::topic(&topic))?;
-        self.0.cluster.require(Level::V5).await.map_err(|refusal| NotRestored::Unsuited(refusal.to_string()))?;
+        self.cluster.access().authorize(caller, Write, Resource::topic(&topic))?;
+        self.cluster
+            .metadata()
+            .require(Level::V5)
+            .await
+            .map_err(|refusal| NotRestored::Unsuited(refusal.to_string()))?;
 
-        let mut draft = self.draft_topology().await?;
-        let image = self.image();
+        let mut draft = self.topology.draft().await?;
+        let image = self.cluster.image();
         if image.cluster_id != cluster_id {
             return Err(NotRestored::Unsuited("--admin and --bootstrap point to different clusters".to_owned()));
         }
         if stream.is_strings() {
-            self.access().authorize(caller, Run, Resource::CLUSTER)?;
+            self.cluster.access().authorize(caller, Run, Resource::CLUSTER)?;
             let topic_id = Box::pin(self.begin_strings(outline, dry_run)).await?.map(|id| id.to_string());
             return Ok(RestorePlan { topic: name, topic_id, unbound: BTreeMap::new(), max_age_ms: None });
         }
-        if !self.has_vhost(&vhost) {
+        if !self.topology.has_vhost(&vhost) {
             return Err(NotRestored::Unsuited(format!("the cluster has no vhost '{vhost}'")));
         }
-        if self.queue(&vhost, &name).is_some() || image.would_take_topic(&vhost, &name) {
+        if self.topology.queue(&vhost, &name).is_some() || image.would_take_topic(&vhost, &name) {
             return Err(NotRestored::Taken(name));
         }
 
         let unbound = give_up_subjects(&mut stream, &image);
         let command = draft.declare(Declaration::Stream(stream)).map_err(TopologyFailure::Refused)?;
         let command = command.ok_or_else(|| NotRestored::Taken(name.clone()))?;
-        self.try_drafted(caller, &command)?;
+        self.topology.try_drafted(caller, &command)?;
         if dry_run {
             return Ok(RestorePlan { topic, topic_id: None, unbound, max_age_ms: None });
         }
 
         let id = Box::pin(self.create_loading(caller, command.change, &vhost, &name, outline)).await?;
-        let image = self.image();
+        let image = self.cluster.image();
         let topic = image.topic_by_id(id).ok_or(StreamError::Deleted)?;
-        let max_age_ms = self.policies.retention(&image, topic, None).ms;
+        let max_age_ms = self.cluster.policies.retention(&image, topic, None).ms;
         Ok(RestorePlan { topic: topic.name.clone(), topic_id: Some(id.to_string()), unbound, max_age_ms })
     }
 
@@ -114,21 +132,21 @@ impl Queues {
             listening = Some(put.clone());
             put.stream.subjects.clear();
         }
-        self.change_topology(caller, vhost, creation).await?;
+        self.topology.change(caller, vhost, creation).await?;
 
-        let queue = self.queue(vhost, name).ok_or(StreamError::Deleted)?;
+        let queue = self.topology.queue(vhost, name).ok_or(StreamError::Deleted)?;
         self.begin_load(&queue, outline).await?;
 
         if let Some(mut put) = listening {
             put.stream.limits.version += 1;
-            self.change_topology(&Caller::owner(), vhost, TopologyChange::PutStream(Named(put))).await?;
+            self.topology.change(&Caller::owner(), vhost, TopologyChange::PutStream(Named(put))).await?;
         }
         Ok(queue.topic)
     }
 
     async fn begin_load(&self, queue: &Arc<Queue>, outline: Outline) -> Result<(), NotRestored> {
         let stream = Permit::node(StreamHandle::from_queue(queue.clone()));
-        match self.delivery().streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
+        match self.delivery.streams().load(&stream, storage::codec::encode(&LoadStep::Begin(Named(outline)))).await {
             // A client was first.
             Err(StreamError::Refused(_)) => Err(NotRestored::Taken(queue.name.clone())),
             begun => Ok(begun?),
@@ -136,10 +154,10 @@ impl Queues {
     }
 
     /// `step` is an encoded [`LoadStep`]. The id keeps a late step away from another stream of the same name.
-    pub async fn continue_restore(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
-        let queue = self.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
-        let stream = self.access().authorize(caller, Write, StreamHandle::from_queue(queue))?;
-        Ok(self.delivery().streams().load(&stream, step).await?)
+    pub async fn advance(&self, caller: &Caller, topic: TopicId, step: Bytes) -> Result<(), NotRestored> {
+        let queue = self.cluster.image().queue_of_topic(topic).cloned().ok_or(StreamError::Deleted)?;
+        let stream = self.cluster.access().authorize(caller, Write, StreamHandle::from_queue(queue))?;
+        Ok(self.delivery.streams().load(&stream, step).await?)
     }
 }
 
@@ -147,7 +165,7 @@ impl Queues {
 fn give_up_subjects(stream: &mut StreamDeclaration, image: &Image) -> BTreeMap<String, String> {
     let mut unbound = BTreeMap::new();
     let Some(rules) = &mut stream.rules else { return unbound };
-    for (queue, other) in image.subject_streams(&stream.vhost) {
+    for (queue, other) in image.streams().subject_streams(&stream.vhost) {
         let is_shared = |own: &&String| other.subjects.iter().any(|known| subject::overlap(known, own));
         unbound.extend(rules.subjects.iter().filter(is_shared).map(|own| (own.clone(), queue.name.clone())));
     }

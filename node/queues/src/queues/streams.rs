@@ -1,15 +1,18 @@
 //! Streams by key, for doors that have no virtual hosts and check Kafka's rights. A key names a stream or a queue of
 //! the virtual host `/`, or else a topic of one partition.
+pub(super) mod strings;
+
 use model::PartitionIndex;
 use model::controller::security::Resource;
 use model::controller::topology::{DEFAULT_VHOST, LogOperation, NewStream, Origin, TopologyChange};
 use model::level::Level;
 use model::limits::{STRING_KEY_BYTES_MAX, STRING_VALUE_BYTES_MAX};
 use node_cluster::access::{Action, Caller, Create, Delete, Forbidden, Permit};
-use node_cluster::random_topic_id;
-use node_delivery::{StreamError, StreamHandle};
+use node_cluster::log::Log;
+use node_cluster::{Cluster, random_topic_id};
+use node_delivery::{Delivery, StreamError, StreamHandle};
 
-use super::{Queues, TopologyFailure};
+use super::{QueueDeletion, QueueTopology, TopologyFailure};
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum KeyError {
@@ -39,7 +42,27 @@ pub enum KeyError {
     Topology(#[from] TopologyFailure),
 }
 
-impl Queues {
+/// Finds, creates and deletes the logs behind Redis keys.
+#[derive(Clone)]
+pub struct StreamLogs {
+    cluster: Cluster,
+    log: Log,
+    delivery: Delivery,
+    topology: QueueTopology,
+    deletion: QueueDeletion,
+}
+
+impl StreamLogs {
+    pub(crate) fn new(
+        cluster: Cluster,
+        log: Log,
+        delivery: Delivery,
+        topology: QueueTopology,
+        deletion: QueueDeletion,
+    ) -> Self {
+        Self { cluster, log, delivery, topology, deletion }
+    }
+
     /// The stream of a key, for a caller that may do `action` to it. A caller that may not never learns whether the key
     /// exists.
     pub fn stream_for<A: Action>(
@@ -48,21 +71,21 @@ impl Queues {
         action: A,
         key: &str,
     ) -> Result<Option<Permit<A, StreamHandle>>, KeyError> {
-        match self.stream(key) {
-            Ok(Some(stream)) => Ok(Some(self.access().authorize(caller, action, stream)?)),
+        match self.get(key) {
+            Ok(Some(stream)) => Ok(Some(self.cluster.access().authorize(caller, action, stream)?)),
             absent => {
-                self.access().authorize(caller, action, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
+                self.cluster.access().authorize(caller, action, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
                 absent.map(|_| None)
             }
         }
     }
 
     /// The stream of a key, in this node's image.
-    pub fn stream(&self, key: &str) -> Result<Option<StreamHandle>, KeyError> {
-        if let Some(queue) = self.queue(DEFAULT_VHOST, key) {
+    pub fn get(&self, key: &str) -> Result<Option<StreamHandle>, KeyError> {
+        if let Some(queue) = self.topology.queue(DEFAULT_VHOST, key) {
             return Ok(Some(StreamHandle::from_queue(queue)));
         }
-        let image = self.image();
+        let image = self.cluster.image();
         let Some(topic) = image.topic(key) else { return Ok(None) };
         let stream =
             StreamHandle::of_partition(&image, topic, PartitionIndex(0)).filter(|_| topic.partitions.len() == 1);
@@ -70,31 +93,31 @@ impl Queues {
     }
 
     /// The streams and queues of the virtual host `/`, and the other topics of one partition.
-    pub fn streams(&self) -> Vec<StreamHandle> {
-        let image = self.image();
+    pub fn list(&self) -> Vec<StreamHandle> {
+        let image = self.cluster.image();
         let single = image.visible_topics().filter(|topic| topic.partitions.len() == 1);
         let streams = single.filter_map(|topic| StreamHandle::of_partition(&image, topic, PartitionIndex(0)));
         streams.filter(|stream| stream.queue().vhost == DEFAULT_VHOST).collect()
     }
 
     /// Creates a stream, unless the key names something already.
-    pub async fn create_stream(&self, caller: &Caller, key: &str) -> Result<(), KeyError> {
-        self.access().authorize(caller, Create, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
-        self.0.cluster.require(Level::V4).await.map_err(StreamError::Level)?;
-        self.access().throttle_of(caller).mutate().await;
+    pub async fn create(&self, caller: &Caller, key: &str) -> Result<(), KeyError> {
+        self.cluster.access().authorize(caller, Create, Resource::topic(key).in_vhost(DEFAULT_VHOST))?;
+        self.cluster.metadata().require(Level::V4).await.map_err(StreamError::Level)?;
+        self.cluster.access().throttle_of(caller).mutate().await;
 
         let new = NewStream::of_own_topic(key, random_topic_id(), Origin::Redis);
-        match self.change_topology(&Caller::owner(), DEFAULT_VHOST, TopologyChange::DeclareStream(new)).await {
-            Err(TopologyFailure::Refused(_)) if !matches!(self.stream(key), Ok(None)) => Ok(()),
+        match self.topology.change(&Caller::owner(), DEFAULT_VHOST, TopologyChange::DeclareStream(new)).await {
+            Err(TopologyFailure::Refused(_)) if !matches!(self.get(key), Ok(None)) => Ok(()),
             created => Ok(created?),
         }
     }
 
     /// Deletes a stream with its topic and its cursors, but not a later one of the same name.
-    pub async fn delete_stream(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
-        self.access().throttle_of(caller).mutate().await;
-        self.learn_seal(stream.queue()).await?;
-        self.delivery().streams().check_kind(stream, LogOperation::RedisDelete)?;
-        Ok(self.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
+    pub async fn delete(&self, caller: &Caller, stream: &Permit<Delete, StreamHandle>) -> Result<(), KeyError> {
+        self.cluster.access().throttle_of(caller).mutate().await;
+        self.deletion.learn_seal(stream.queue()).await?;
+        self.delivery.streams().check_kind(stream, LogOperation::RedisDelete)?;
+        Ok(self.topology.delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
 }

@@ -24,17 +24,20 @@ use model::exchange::{Binding, Routed};
 use model::level::Level;
 use model::planted::{self, Bug};
 use node_base::Error;
+use node_base::log_limit::LogLimit;
 use node_cluster::access::{Action, Caller, Configure, Forbidden, Permit, Principal, Run};
-use node_cluster::{outcome, random_topic_id};
+use node_cluster::{Cluster, outcome, random_topic_id};
+use node_delivery::Delivery;
 
-use super::{ConsumeError, QueueCounts, Queues};
+use super::{ConsumeError, QueueCounts};
 
 pub use arguments::{ArgumentError, ArgumentsOf};
 pub use draft::await_first_leader;
 pub use draft::{Declaration, Draft};
 pub use policies::{PolicyDeclaration, PolicyReport};
 pub use report::{
-    BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, VhostReport,
+    BindingReport, DestinationKind, ExchangeDeclaration, ExchangeReport, QueueDeclaration, QueueReport, QueueReports,
+    VhostReport,
 };
 pub use streams::StreamDeclaration;
 pub use switch::{QueueKind, STREAM_IN_NAME_ONLY, Streams};
@@ -86,10 +89,23 @@ fn default_vhost() -> String {
     DEFAULT_VHOST.to_owned()
 }
 
-impl Queues {
+/// Declares, finds and deletes virtual hosts, exchanges, queues, bindings and policies.
+#[derive(Clone)]
+pub struct QueueTopology {
+    cluster: Cluster,
+    delivery: Delivery,
+    /// Throttles the warnings about streams that are ordinary queues.
+    mistaken_streams: Arc<LogLimit>,
+}
+
+impl QueueTopology {
+    pub(crate) fn new(cluster: Cluster, delivery: Delivery) -> Self {
+        Self { cluster, delivery, mistaken_streams: Arc::default() }
+    }
+
     /// The owner that marks a connection's exclusive queues. `connection` is the connection's number in this process.
     pub fn owner(&self, connection: u64) -> Owner {
-        Owner { node: self.node_id(), boot: self.peers.directory().boot(), connection }
+        Owner { node: self.cluster.node_id(), boot: self.cluster.peers.directory().boot(), connection }
     }
 
     /// Declares a queue, with its topic if it is new. Without a name it gets one. An existing queue is renewed.
@@ -149,10 +165,11 @@ impl Queues {
         let topic = random_topic_id();
         let name = if server_named { format!("{GENERATED}{topic}") } else { name.to_owned() };
         // Whether this makes a stream is decided here and for good, so the switch must not be stale.
-        let may_be_stream = self.image().has_stream_type(vhost, &spec) && self.image().require(Level::V4).is_ok();
+        let may_be_stream = self.cluster.image().streams().has_stream_type(vhost, &spec)
+            && self.cluster.image().require(Level::V4).is_ok();
         if may_be_stream && self.queue(vhost, &name).is_none() {
-            self.access().authorize(caller, Configure, Resource::queue(vhost, &name))?;
-            if !self.check_image().await {
+            self.cluster.access().authorize(caller, Configure, Resource::queue(vhost, &name))?;
+            if !self.cluster.check_image().await {
                 return Err(TopologyFailure::Unavailable("this node cannot reach the controller".to_owned()));
             }
         }
@@ -161,9 +178,9 @@ impl Queues {
         // A known queue is counted while the controller decides. A queue that is deleted when unused must be renewed
         // last: it could expire during the wait, and a rejected declaration must not renew it.
         let known = self.queue(vhost, &name).filter(|known| wants_counts && !self.is_deleted_when_unused(known));
-        let gateway = self.delivery().queues();
+        let gateway = self.delivery.queues();
         let counting = OptionFuture::from(known.as_ref().map(|known| gateway.counts(known)));
-        let declaring = self.change_topology(caller, vhost, TopologyChange::DeclareQueue(new));
+        let declaring = self.change(caller, vhost, TopologyChange::DeclareQueue(new));
         let ((), counted) = try_join(declaring, async { Ok(counting.await) }).await.map_err(with_remedy)?;
         let Some(queue) = self.queue(vhost, &name) else { return Ok(None) };
         self.warn_unless_stream(&queue);
@@ -200,13 +217,13 @@ impl Queues {
     /// Refused, or the controller cannot be reached.
     pub async fn delete_queue(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
         let name = name.to_owned();
-        self.change_topology(caller, vhost, TopologyChange::DeleteQueue { name, topic: None }).await
+        self.change(caller, vhost, TopologyChange::DeleteQueue { name, topic: None }).await
     }
 
     /// Deletes this queue, but not a later one of the same name. Succeeds if it is already gone.
     pub async fn delete_this_queue(&self, queue: &Permit<Configure, Arc<Queue>>) -> Result<(), TopologyFailure> {
         let change = TopologyChange::DeleteQueue { name: queue.name.clone(), topic: Some(queue.topic) };
-        match self.change_topology(&Caller::owner(), &queue.vhost, change).await {
+        match self.change(&Caller::owner(), &queue.vhost, change).await {
             Err(TopologyFailure::Refused(TopologyError::NotFound { .. })) => Ok(()),
             other => other,
         }
@@ -223,7 +240,7 @@ impl Queues {
         name: &str,
         spec: ExchangeSpec,
     ) -> Result<(), TopologyFailure> {
-        self.change_topology(caller, vhost, TopologyChange::DeclareExchange { name: name.to_owned(), spec }).await
+        self.change(caller, vhost, TopologyChange::DeclareExchange { name: name.to_owned(), spec }).await
     }
 
     /// Deletes an exchange and its bindings; with `if_unused` only one that is the source of none.
@@ -238,7 +255,7 @@ impl Queues {
         if_unused: bool,
     ) -> Result<(), TopologyFailure> {
         let name = name.to_owned();
-        self.change_topology(caller, vhost, TopologyChange::DeleteExchange { name, if_unused }).await
+        self.change(caller, vhost, TopologyChange::DeleteExchange { name, if_unused }).await
     }
 
     /// Binds a queue or an exchange to an exchange.
@@ -247,58 +264,55 @@ impl Queues {
     /// Refused, or the controller cannot be reached.
     pub async fn bind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
         let is_first_use = binding.source == SUBJECTS_EXCHANGE && self.exchange(vhost, SUBJECTS_EXCHANGE).is_none();
-        if is_first_use && self.image().require(Level::V4).is_ok() {
-            self.change_topology(caller, vhost, TopologyChange::AddSubjectsExchange).await?;
+        if is_first_use && self.cluster.image().require(Level::V4).is_ok() {
+            self.change(caller, vhost, TopologyChange::AddSubjectsExchange).await?;
         }
-        self.change_topology(caller, vhost, TopologyChange::Bind(binding)).await
+        self.change(caller, vhost, TopologyChange::Bind(binding)).await
     }
 
     /// Removes a binding. Succeeds if it does not exist, as in RabbitMQ.
     pub async fn unbind(&self, caller: &Caller, vhost: &str, binding: Binding) -> Result<(), TopologyFailure> {
-        self.change_topology(caller, vhost, TopologyChange::Unbind(binding)).await
+        self.change(caller, vhost, TopologyChange::Unbind(binding)).await
     }
 
-    pub(crate) async fn change_topology(
+    pub(crate) async fn change(
         &self,
         caller: &Caller,
         vhost: &str,
         change: TopologyChange,
     ) -> Result<(), TopologyFailure> {
-        let change = if self.0.cluster.has_level3().await { change.at_level3() } else { change };
-        self.image().check_order(vhost, &change)?;
-        let change = self.image().with_streams(vhost, change)?;
-        let version = self.commit_topology(caller, TopologyCommand { vhost: vhost.to_owned(), change }).await?;
-        self.0.cluster.spread(version).await;
+        let change = if self.cluster.metadata().has_level3().await { change.at_level3() } else { change };
+        self.cluster.image().check_order(vhost, &change)?;
+        let change = self.cluster.image().streams().with_streams(vhost, change)?;
+        let version = self.commit(caller, TopologyCommand { vhost: vhost.to_owned(), change }).await?;
+        self.cluster.metadata().spread(version).await;
         Ok(())
     }
 
     /// Brings this node's image up to date, by a command that changes nothing.
-    pub(crate) async fn refresh_topology(&self) -> Result<(), TopologyFailure> {
-        self.propose_topology(
-            &Caller::owner(),
-            TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost },
-        )
-        .await?;
+    pub(crate) async fn refresh(&self) -> Result<(), TopologyFailure> {
+        self.propose(&Caller::owner(), TopologyCommand { vhost: default_vhost(), change: TopologyChange::AddVhost })
+            .await?;
         Ok(())
     }
 
     /// Gives the version of the image that has the change. Other nodes may not have that version yet.
-    async fn commit_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
+    async fn commit(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         let adds_vhost = matches!(command.change, TopologyChange::AddVhost | TopologyChange::AddVhostAs(_));
         if adds_vhost && matches!(caller.principal, Principal::User { .. }) {
             return self.add_own_vhost(caller, command).await;
         }
 
         // Only the controller knows whether a queue would take over a topic, which needs more rights.
-        if self.access().switches().authorization != Authorization::Open
+        if self.cluster.access().switches().authorization != Authorization::Open
             && let Some(change) = command.change.apart()
         {
-            match self.propose_topology(caller, TopologyCommand { vhost: command.vhost.clone(), change }).await {
+            match self.propose(caller, TopologyCommand { vhost: command.vhost.clone(), change }).await {
                 Err(TopologyFailure::Refused(_)) if self.takes_topic(&command.vhost, &command.change) => {}
                 decided => return decided,
             }
         }
-        self.propose_topology(caller, command).await
+        self.propose(caller, command).await
     }
 
     /// The form in which `commit_topology` would make a change, by this node's image. For previews of its rights.
@@ -307,31 +321,31 @@ impl Queues {
     }
 
     fn takes_topic(&self, vhost: &str, change: &TopologyChange) -> bool {
-        change.new_queue().is_some_and(|new| self.image().would_take_topic(vhost, &new.name))
+        change.new_queue().is_some_and(|new| self.cluster.image().would_take_topic(vhost, &new.name))
     }
 
     /// As in RabbitMQ, the creator of a virtual host gets every right in it.
     async fn add_own_vhost(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
         // A stale image would give the caller a virtual host that somebody else has made.
-        self.refresh_topology().await?;
+        self.refresh().await?;
         let new = Some(command.vhost.clone()).filter(|vhost| !self.has_vhost(vhost));
-        let version = self.propose_topology(caller, command).await?;
+        let version = self.propose(caller, command).await?;
         if let Some(vhost) = new {
-            self.0.cluster.grant_everything(caller, caller.principal.name(), &vhost).await;
+            self.cluster.security().grant_everything(caller, caller.principal.name(), &vhost).await;
         }
         Ok(version)
     }
 
-    async fn propose_topology(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
-        let permit = self.access().authorize(caller, Run, Command::Topology(Box::new(command)))?;
-        let reply = self.0.cluster.control_for(caller, permit).await?;
+    async fn propose(&self, caller: &Caller, command: TopologyCommand) -> Result<u64, TopologyFailure> {
+        let permit = self.cluster.access().authorize(caller, Run, Command::Topology(Box::new(command)))?;
+        let reply = self.cluster.metadata().control_for(caller, permit).await?;
         outcome::topology(reply.outcome)??;
         Ok(reply.version)
     }
 
     /// The queue of this name, in this node's image.
     pub fn queue(&self, vhost: &str, name: &str) -> Option<Arc<Queue>> {
-        self.image.borrow().topology.vhost(vhost)?.queue(name).cloned()
+        self.cluster.image.borrow().topology.vhost(vhost)?.queue(name).cloned()
     }
 
     /// The queue of this name, for a caller that may do `action` to it. A caller that may not never learns whether the
@@ -347,19 +361,19 @@ impl Queues {
         name: &str,
     ) -> Result<Option<Permit<A, Arc<Queue>>>, Forbidden> {
         match self.queue(vhost, name) {
-            Some(queue) => self.access().authorize(caller, action, queue).map(Some),
-            None => self.access().authorize(caller, action, Resource::queue(vhost, name)).map(|_| None),
+            Some(queue) => self.cluster.access().authorize(caller, action, queue).map(Some),
+            None => self.cluster.access().authorize(caller, action, Resource::queue(vhost, name)).map(|_| None),
         }
     }
 
     /// `None` for the default exchange.
     pub fn exchange(&self, vhost: &str, name: &str) -> Option<Arc<Exchange>> {
-        self.image.borrow().topology.vhost(vhost)?.exchange(name).cloned()
+        self.cluster.image.borrow().topology.vhost(vhost)?.exchange(name).cloned()
     }
 
     /// Creates a virtual host. Succeeds if it exists.
     pub async fn add_vhost(&self, caller: &Caller, name: &str) -> Result<(), TopologyFailure> {
-        self.change_topology(caller, name, TopologyChange::AddVhost).await
+        self.change(caller, name, TopologyChange::AddVhost).await
     }
 
     /// Makes a virtual host if it is missing, and sets its metadata. Below storage level 3 the metadata is not kept.
@@ -372,36 +386,36 @@ impl Queues {
         name: &str,
         metadata: VhostMetadata,
     ) -> Result<(), TopologyFailure> {
-        if !self.0.cluster.has_level3().await {
+        if !self.cluster.metadata().has_level3().await {
             return self.add_vhost(caller, name).await;
         }
-        self.change_topology(caller, name, TopologyChange::AddVhostAs(metadata)).await
+        self.change(caller, name, TopologyChange::AddVhostAs(metadata)).await
     }
 
     /// Deletes a virtual host; its connections end soon after. Its queues are deleted first, each by its own command,
     /// to keep the controller's applies short. After a failure some of them may be gone.
     pub async fn drop_vhost(&self, caller: &Caller, name: &str) -> Result<(), TopologyFailure> {
-        self.access().authorize(
+        self.cluster.access().authorize(
             caller,
             Run,
             TopologyCommand { vhost: name.to_owned(), change: TopologyChange::DropVhost },
         )?;
-        let vhost = self.image().topology.vhost(name).filter(|_| name != DEFAULT_VHOST).cloned();
+        let vhost = self.cluster.image().topology.vhost(name).filter(|_| name != DEFAULT_VHOST).cloned();
         let queues: Vec<_> = vhost.map(|vhost| vhost.queues.values().cloned().collect()).unwrap_or_default();
         let deleted =
             queues.into_iter().map(async |queue: Arc<Queue>| self.delete_this_queue(&Permit::node(queue)).await);
         stream::iter(deleted).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-        self.change_topology(caller, name, TopologyChange::DropVhost).await
+        self.change(caller, name, TopologyChange::DropVhost).await
     }
 
     /// The virtual hosts, by name.
     pub fn vhosts(&self) -> Vec<String> {
-        self.image.borrow().topology.vhosts.keys().map(ToString::to_string).collect()
+        self.cluster.image.borrow().topology.vhosts.keys().map(ToString::to_string).collect()
     }
 
     /// Whether there is such a virtual host.
     pub fn has_vhost(&self, vhost: &str) -> bool {
-        self.image.borrow().topology.vhost(vhost).is_some()
+        self.cluster.image.borrow().topology.vhost(vhost).is_some()
     }
 
     /// Where a message goes that is published to `exchange`, by this node's image.
@@ -409,9 +423,9 @@ impl Queues {
     /// # Errors
     /// There is no such exchange.
     pub fn route(&self, vhost: &str, exchange: &str, message: &Routed<'_>) -> Result<Route, NoExchange> {
-        let topology = self.image.borrow().topology.clone();
+        let topology = self.cluster.image.borrow().topology.clone();
         let by_policy = |exchange: &Exchange| {
-            let (_, policy) = self.policies.of_exchange(&topology, vhost, &exchange.name)?;
+            let (_, policy) = self.cluster.policies.of_exchange(&topology, vhost, &exchange.name)?;
             policy.alternate().map(str::to_owned)
         };
         topology.vhost(vhost).ok_or(NoExchange)?.route(exchange, message, by_policy)

@@ -144,7 +144,8 @@ impl ShareFetch<'_> {
     /// other records. Nothing starves, since a session's partitions take turns at being first.
     fn give_back_excess(&mut self, bytes_max: usize) -> bool {
         let Member { shares, group, .. } = self.member;
-        let is_last = |count: u64| count > 1 && count >= u64::from(shares.image().share_settings(group).delivery_limit);
+        let is_last =
+            |count: u64| count > 1 && count >= u64::from(shares.image().configs().share_settings(group).delivery_limit);
         let mut total = 0;
         let mut is_alone = false;
         for part in self.parts.iter_mut().filter(|part| part.handover.is_some()) {
@@ -245,7 +246,7 @@ impl Part {
         let Member { shares, group, .. } = member;
         let partition = self.response.partition;
         let led = shares.cursor_for(caller, Read, group, partition).and_then(|cursor| {
-            shares.0.log.led(partition, None)?;
+            shares.0.log.led_partition(partition, None)?;
             Ok(cursor)
         });
         led.map_err(|error| self.refuse(member, error)).ok()
@@ -335,7 +336,7 @@ impl Part {
 /// The due and unread records of a partition, up to `max`. Locks, keys and other members may leave fewer.
 fn supply(member: &Member, partition: PartitionRef, max: usize) -> Option<usize> {
     let Member { shares, group, .. } = member;
-    let local = shares.0.log.led(partition, None).ok()?;
+    let local = shares.0.log.led_partition(partition, None).ok()?;
     let now_ms = shares.clock().wall_ms();
     local.raft().partition(|machine| {
         let (_, cursor) = machine.stream().cursor(group)?;

@@ -29,7 +29,7 @@ pub(super) enum Start {
 
 /// The rules of the cursors of the group that was created with `group_index`.
 fn rules_of(image: &Image, group: &str, group_index: u64) -> Rules {
-    let settings = image.share_settings(group);
+    let settings = image.configs().share_settings(group);
     let leases = Leases { ack_wait_ms: vec![settings.lock_ms], pending_max: settings.locks_max, ..Leases::default() };
     let share = ShareRules {
         group_index,
@@ -127,15 +127,15 @@ impl Shares {
 
     async fn first_offset(&self, name: &str, group: &ShareSummary, partition: PartitionRef) -> Result<i64, Error> {
         let is_added = group.state.topic(partition.topic).is_some_and(|topic| partition.index.0 >= topic.partitions);
-        let position = match self.image().share_settings(name).reset {
+        let position = match self.image().configs().share_settings(name).reset {
             // All records of such a partition are younger than the group's start.
             _ if is_added => return Ok(0),
             OffsetReset::Earliest => SeekTo::Start,
             OffsetReset::Latest => SeekTo::End,
             OffsetReset::ByDuration { ms } => SeekTo::TimeMs(self.clock().wall_ms().saturating_sub(ms).max(0)),
         };
-        let local = self.0.log.led(partition, None)?;
-        self.0.log.offset_of(&local, position).await
+        let local = self.0.log.led_partition(partition, None)?;
+        self.0.log.offset_at_position(&local, position).await
     }
 
     /// Copies the group's configs into the rules of its cursor in a local replica, if they differ.

@@ -14,10 +14,10 @@ impl Shares {
         let group = reset.group;
         self.access().authorize(caller, Read, Resource::group(group))?;
         if reset.dry_run || !groups.consumer_group(group).await?.is_some_and(|found| found.is_share()) {
-            return groups.reset_group(caller, reset).await;
+            return groups.reset_offsets(caller, reset).await;
         }
 
-        let moves = groups.reset_group(caller, Reset { dry_run: true, ..reset }).await?;
+        let moves = groups.reset_offsets(caller, Reset { dry_run: true, ..reset }).await?;
         let image = self.image();
         let mut offsets = Vec::new();
         for moved in &moves {

@@ -86,7 +86,7 @@ impl ShareSession {
 
     /// How long the group's members hold a record.
     pub fn lock_ms(&self) -> i64 {
-        self.member.shares.image().share_settings(&self.member.group).lock_ms
+        self.member.shares.image().configs().share_settings(&self.member.group).lock_ms
     }
 
     pub(super) fn holder(&self) -> Option<Arc<Holder>> {

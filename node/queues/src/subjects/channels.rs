@@ -103,7 +103,7 @@ impl Subjects {
         caller: &Caller,
         message: ChannelMessage<'_>,
     ) -> Result<usize, ChannelError> {
-        self.0.cluster.require(Level::V5).await?;
+        self.0.cluster.metadata().require(Level::V5).await?;
         check_length(message.channel)?;
         self.0.access.authorize(caller, Write, ChannelName(message.channel))?;
         self.metrics.traffic.channels.published.inc();
@@ -177,7 +177,7 @@ impl ChannelSession {
         kind: ChannelKind,
         names: &[Bytes],
     ) -> Result<Vec<Confirmation>, ChannelError> {
-        self.subjects.0.cluster.require(Level::V5).await?;
+        self.subjects.0.cluster.metadata().require(Level::V5).await?;
         for name in names {
             check_length(name)?;
             if kind != ChannelKind::Pattern {

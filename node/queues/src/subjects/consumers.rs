@@ -21,7 +21,7 @@ impl SubjectSession {
     /// A log that is no stream of subjects keeps its messages whatever its cursors do.
     fn retention(&self, stream: &StreamHandle) -> RetentionPolicy {
         let image = self.subjects.image.borrow();
-        image.subject_stream(stream.queue()).map_or(RetentionPolicy::Limits, |rules| rules.limits.retention)
+        image.streams().subject_stream(stream.queue()).map_or(RetentionPolicy::Limits, |rules| rules.limits.retention)
     }
 
     fn is_open(&self) -> bool {

@@ -336,10 +336,10 @@ impl SubjectSession {
     fn receivers_of(&self, message: Message<'_>) -> (Option<BoundStream>, Vec<Arc<Queue>>) {
         let routed = Routed { keys: &[message.subject], headers: &Fields(message), waits: false };
         let mut queues =
-            self.subjects.queues().route(&self.vhost, SUBJECTS_EXCHANGE, &routed).unwrap_or_default().queues;
+            self.subjects.queues().topology().route(&self.vhost, SUBJECTS_EXCHANGE, &routed).unwrap_or_default().queues;
 
         let listening = queues.iter().enumerate().find_map(|(place, queue)| {
-            let rules = self.subjects.image.borrow().subject_stream(queue)?.clone();
+            let rules = self.subjects.image.borrow().streams().subject_stream(queue)?.clone();
             let listens = rules.subjects.iter().any(|pattern| subject::matches(pattern, message.subject));
             listens.then(|| (place, BoundStream { stream: StreamHandle::from_queue(queue.clone()), rules }))
         });

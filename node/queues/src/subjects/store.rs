@@ -186,8 +186,14 @@ impl SubjectSession {
         mut condition: Condition,
     ) -> Result<BoxFuture<'static, Outcome>, StreamError> {
         let id = storing.id.as_deref();
-        let limits =
-            self.subjects.image.borrow().subject_stream(stream.queue()).map(|it| it.limits).unwrap_or_default();
+        let limits = self
+            .subjects
+            .image
+            .borrow()
+            .streams()
+            .subject_stream(stream.queue())
+            .map(|it| it.limits)
+            .unwrap_or_default();
         let raised = raised_ttl_ms(condition.ttl, &limits).map(|ms| (Ttl::Ms(ms), (ms / 1_000).to_string()));
         let block = without_requester(message.headers);
         let mut headers = record_headers(&block);

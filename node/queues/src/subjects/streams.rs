@@ -60,9 +60,9 @@ impl Subjects {
     fn find(&self, vhost: &str, name: &str) -> Option<StreamHandle> {
         match vhost {
             DEFAULT_VHOST => {
-                self.queues().stream(name).ok().flatten().filter(|stream| stream.queue().vhost == DEFAULT_VHOST)
+                self.queues().streams().get(name).ok().flatten().filter(|stream| stream.queue().vhost == DEFAULT_VHOST)
             }
-            _ => self.queues().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::from_queue),
+            _ => self.queues().topology().queue(vhost, name).filter(|_| is_word(name)).map(StreamHandle::from_queue),
         }
     }
 
@@ -110,7 +110,7 @@ impl SubjectSession {
     pub fn listening(&self, stream: &StreamHandle) -> Result<BoundStream, StreamFailure> {
         let image = self.subjects.image.borrow();
         let is_own = image.allows(stream.queue(), LogOperation::NatsChange);
-        let rules = image.subject_stream(stream.queue()).filter(|_| is_own).cloned();
+        let rules = image.streams().subject_stream(stream.queue()).filter(|_| is_own).cloned();
         Ok(BoundStream {
             stream: stream.clone(),
             rules: rules.ok_or_else(|| StreamFailure::Foreign(stream.name().to_owned()))?,
@@ -120,7 +120,7 @@ impl SubjectSession {
     /// The streams that listen to subjects and that the caller may see, by name.
     pub fn all_listening(&self) -> Vec<(Permit<Describe, StreamHandle>, Arc<SubjectStream>)> {
         let image = self.subjects.image();
-        let seen = image.subject_streams(&self.vhost).filter_map(|(queue, rules)| {
+        let seen = image.streams().subject_streams(&self.vhost).filter_map(|(queue, rules)| {
             Some((
                 self.access().authorize_quietly(&self.caller, Describe, StreamHandle::from_queue(queue.clone()))?,
                 rules.clone(),
@@ -149,10 +149,13 @@ impl SubjectSession {
         match self
             .subjects
             .queues()
-            .change_topology(&self.caller, &self.vhost, TopologyChange::PutStream(Named(put.clone())))
+            .topology()
+            .change(&self.caller, &self.vhost, TopologyChange::PutStream(Named(put.clone())))
             .await
         {
-            Err(TopologyFailure::Refused(_)) if self.subjects.image().overlapping(&self.vhost, &put).is_some() => {
+            Err(TopologyFailure::Refused(_))
+                if self.subjects.image().streams().overlapping(&self.vhost, &put).is_some() =>
+            {
                 return Err(StreamFailure::Overlap);
             }
             changed => changed?,
@@ -172,6 +175,6 @@ impl SubjectSession {
     pub async fn delete_listening(&self, stream: &Permit<Delete, StreamHandle>) -> Result<(), StreamFailure> {
         self.access().throttle_of(&self.caller).mutate().await;
         self.listening(stream)?;
-        Ok(self.subjects.queues().delete_this_queue(&Permit::node(stream.queue().clone())).await?)
+        Ok(self.subjects.queues().topology().delete_this_queue(&Permit::node(stream.queue().clone())).await?)
     }
 }

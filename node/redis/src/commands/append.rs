@@ -206,7 +206,7 @@ pub async fn add(client: &Client, words: Words<'_>) -> Result<Reply> {
         }
         match found {
             None if !add.may_create => return Ok(Reply::Null),
-            None => client.queues().create_stream(&client.caller(), add.key).await?,
+            None => client.queues().streams().create(&client.caller(), add.key).await?,
             Some(stream) => match add.begin(client, &stream, &mut None)?.await {
                 Err(Failure::NoKey) => {
                     client.delivery().queues().is_deleted_within(stream.queue(), METADATA_TIMEOUT).await;

@@ -63,7 +63,7 @@ pub async fn create(client: &Client, words: Words<'_>) -> Result<Reply> {
 async fn create_at(client: &Client, place: &Place<'_>) -> Result<Reply> {
     if place.makes_stream && client.find(Read, place.key)?.is_none() {
         client.access().authorize(&client.caller(), Read, Resource::group(place.group).in_vhost(DEFAULT_VHOST))?;
-        client.queues().create_stream(&client.caller(), place.key).await?;
+        client.queues().streams().create(&client.caller(), place.key).await?;
     }
     let (cursor, start) = place.find(client).await?;
     client.delivery().consumers().open_group(&cursor, start).await?;

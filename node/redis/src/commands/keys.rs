@@ -32,7 +32,7 @@ pub async fn type_of(client: &Client, words: Words<'_>) -> Result<Reply> {
 fn stream_names(client: &Client) -> Vec<String> {
     let caller = client.caller();
     let is_shown = |stream: &StreamHandle| client.access().may(&caller, Operation::Describe, stream);
-    client.queues().streams().into_iter().filter(is_shown).map(|stream| stream.name().to_owned()).collect()
+    client.queues().streams().list().into_iter().filter(is_shown).map(|stream| stream.name().to_owned()).collect()
 }
 
 pub async fn count(client: &Client) -> Result<usize> {
@@ -124,7 +124,7 @@ pub fn may_flush(client: &Client, mut words: Words<'_>) -> Result<()> {
 pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
     may_flush(client, words)?;
     let mut streams = Vec::new();
-    for stream in client.queues().streams() {
+    for stream in client.queues().streams().list() {
         if client.shared.image().allows(stream.queue(), LogOperation::RedisFlush) {
             streams.push(client.also(Delete, &stream)?);
         }
@@ -137,7 +137,7 @@ pub async fn flush(client: &Client, words: Words<'_>) -> Result<Reply> {
 
 async fn delete_all(client: &Client, streams: &[Permit<Delete, StreamHandle>]) -> Result<()> {
     for stream in streams {
-        client.queues().delete_stream(&client.caller(), stream).await?;
+        client.queues().streams().delete(&client.caller(), stream).await?;
         client.audit(format_args!("DEL {}", stream.name()));
     }
     Ok(())

@@ -40,7 +40,7 @@ pub fn too_large() -> Failure {
 async fn has_gaps(client: &Client, stream: &Permit<Read, StreamHandle>) -> Result<bool> {
     let image = client.shared.image();
     let topic = image.topic_by_id(stream.queue().topic).filter(|_| stream.queue().is_partition());
-    if topic.is_some_and(|topic| image.compaction(topic, Some(client.shared.node_id())).is_some()) {
+    if topic.is_some_and(|topic| image.configs().compaction(topic, Some(client.shared.node_id())).is_some()) {
         return Ok(true);
     }
     let is_shared = image.allows(stream.queue(), LogOperation::KafkaTransaction);

@@ -208,7 +208,7 @@ fn may_answer_nothing(sources: &[Source<'_>], options: Options<'_>) -> bool {
 
 /// Counts the client among the consumers of those keys that exist.
 fn note_blocked<'a>(client: &'a Client, keys: &[&str], member: Option<Member<'_>>) -> BlockedRead<'a> {
-    let streams = keys.iter().filter_map(|key| client.queues().stream(key).ok().flatten());
+    let streams = keys.iter().filter_map(|key| client.queues().streams().get(key).ok().flatten());
     let logs: Vec<_> = streams.map(|stream| stream.group()).collect();
     client
         .delivery()
@@ -486,7 +486,7 @@ impl<'a> Reader<'a> {
 /// Ends when the key names something.
 async fn created(client: &Client, key: &str) {
     let mut images = client.shared.image_watch();
-    while matches!(client.queues().stream(key), Ok(None)) && images.changed().await.is_ok() {}
+    while matches!(client.queues().streams().get(key), Ok(None)) && images.changed().await.is_ok() {}
 }
 
 impl Found<'_> {

@@ -239,7 +239,7 @@ impl Root {
 
     /// Applies the throttle that Kafka's tools set for the duration of a reassignment.
     fn limit_catch_up(&self, image: &Image) {
-        let asked = image.broker_value("leader.replication.throttled.rate", Some(self.context.node)).parse();
+        let asked = image.configs().broker_value("leader.replication.throttled.rate", Some(self.context.node)).parse();
         self.context.groups.limit_catch_up(asked.ok().filter(|rate| *rate < i64::MAX as u64).unwrap_or(0));
     }
 

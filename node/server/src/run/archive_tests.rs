@@ -175,7 +175,7 @@ impl Scene {
     }
 
     async fn control(&self, command: Command) {
-        self.node.rooms.cluster.control(Permit::node(command)).await.unwrap();
+        self.node.rooms.cluster.metadata().control(Permit::node(command)).await.unwrap();
     }
 
     /// Creates a topic, and makes a point.

@@ -11,11 +11,10 @@ use node_base::peer::listener::{self, Server};
 use node_base::peer::messages::Heartbeat;
 use node_base::peer::{heartbeat, memory};
 use node_base::seams::{Listener, Stop};
+use node_cluster::Judge;
 use node_cluster::access::keep_tokens;
 use node_cluster::bootstrap::Bootstrap;
-use node_cluster::judge::Judge;
 use node_cluster::repair::Repairer;
-use node_queues::reclaim_tenant_history;
 use node_services::rooms::Rooms;
 use storage::engine::{Engine, housekeeping};
 use tokio::sync::Semaphore;
@@ -44,20 +43,20 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("heartbeats", send_heartbeats(parts)));
     running.spawn(tasks.endless("peers' sync positions", memory::keep(directory.clone(), engine.clone())));
     running.spawn(tasks.endless("survey", survey(rooms.clone())));
-    running.spawn(tasks.endless("health log", cluster.clone().log_health()));
+    running.spawn(tasks.endless("health log", cluster.health().clone().log_health()));
     running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
     running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
     running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone(), engine.clone())));
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_members()));
-    running.spawn(tasks.endless("topic creation", cluster.clone().create_pending_topics(stop.clone())));
-    running.spawn(tasks.endless("replica changes", cluster.clone().change_replicas()));
+    running.spawn(tasks.endless("topic creation", cluster.topics().clone().create_pending(stop.clone())));
+    running.spawn(tasks.endless("replica changes", cluster.reassignments().clone().run()));
     running.spawn(tasks.endless("replica repair", Repairer::new(cluster.clone(), context.groups.clone()).run()));
-    running.spawn(tasks.endless("replica comparison", cluster.clone().compare_replicas()));
-    running.spawn(tasks.endless("leader balance", cluster.clone().keep_leaders()));
-    running.spawn(tasks.endless("exclusive queues", queues.clone().keep_owners()));
-    running.spawn(tasks.endless("operations", cluster.clone().run_operations()));
+    running.spawn(tasks.endless("replica comparison", cluster.digests().clone().run()));
+    running.spawn(tasks.endless("leader balance", cluster.leaders().clone().run()));
+    running.spawn(tasks.endless("exclusive queues", queues.topology().clone().delete_orphans()));
+    running.spawn(tasks.endless("operations", cluster.operations().clone().run()));
     running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
-    running.spawn(tasks.endless("queue history", queues.clone().reclaim_history()));
+    running.spawn(tasks.endless("queue history", queues.history().clone().reclaim_when_disk_is_low()));
     running.spawn(tasks.endless("switches", rooms.access.clone().follow(engine.clone())));
     running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
     running.spawn(tasks.endless("subject links", rooms.subjects.clone().keep_links()));
@@ -65,7 +64,7 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("verdict", judge(rooms.clone(), context.groups.clone(), parts.on_failure)));
     running.spawn(tasks.endless("disk use", measure_disk_use(rooms.clone())));
     running.spawn(tasks.endless("disk quotas", measure_disk_quotas(rooms.clone())));
-    running.spawn(tasks.endless("tenants' queue history", reclaim_tenant_history(queues.clone())));
+    running.spawn(tasks.endless("tenants' queue history", queues.history().clone().reclaim_tenant_history()));
     if !rooms.access.tokens().issuers().is_empty() {
         running.spawn(tasks.endless("tokens", keep_tokens(rooms.access.clone(), engine.clone())));
     }
@@ -161,11 +160,11 @@ async fn survey(rooms: Rooms) {
         sleep((took * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
 
         let began = Instant::now();
-        rooms.cluster.update_in_sync();
-        rooms.cluster.sample_connections();
-        rooms.metrics().raft.quarantined.set(rooms.cluster.count_quarantined());
-        rooms.metrics().raft.outgrown.set(rooms.cluster.count_outgrown());
-        rooms.metrics().raft.under_replicated.set(rooms.cluster.count_under_replicated());
+        rooms.cluster.replicas().update_in_sync();
+        rooms.cluster.connections().sample();
+        rooms.metrics().raft.quarantined.set(rooms.cluster.replicas().count_quarantined());
+        rooms.metrics().raft.outgrown.set(rooms.cluster.replicas().count_outgrown());
+        rooms.metrics().raft.under_replicated.set(rooms.cluster.replicas().count_under_replicated());
         rooms.groups.check_open_rows();
         rooms.shares.sweep();
         rooms.shares.open_unfetched();

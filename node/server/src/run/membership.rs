@@ -64,7 +64,7 @@ async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<
 
     register(parts, &roster).await;
     if !roster.founders.is_empty() {
-        let raising = rooms.cluster.clone().begin_storage(context.peers.directory().storage());
+        let raising = rooms.cluster.metadata().clone().begin_storage(context.peers.directory().storage());
         tokio::spawn(tasks.finite("first storage level", until(stop.clone(), raising)));
     }
     Ok(())
@@ -77,14 +77,14 @@ async fn register(parts: &Parts, roster: &Roster) {
     let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
     let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
     while founders > 0 && rooms.image().cluster_id.is_empty() {
-        if let Err(error) = rooms.cluster.control(Permit::node(found.clone())).await {
+        if let Err(error) = rooms.cluster.metadata().control(Permit::node(found.clone())).await {
             tracing::debug!(%error, "cannot set the cluster id yet; retrying");
             sleep(REGISTER_RETRY).await;
         }
     }
 
     let reply = loop {
-        match rooms.cluster.control(Permit::node(Command::RegisterNode(bootstrap.registration()))).await {
+        match rooms.cluster.metadata().control(Permit::node(Command::RegisterNode(bootstrap.registration()))).await {
             Ok(reply) => break reply,
             Err(error) => tracing::debug!(%error, "this node is not registered yet"),
         }
@@ -100,7 +100,7 @@ async fn register(parts: &Parts, roster: &Roster) {
     // the password, and clients take a rejected password as final.
     let is_forming = founders > 0 && !rooms.image().settings.has(Level::V4);
     if is_forming && !rooms.access.settings().initial_credentials.is_empty() {
-        Box::pin(rooms.cluster.clone().begin_storage(rooms.peers.directory().storage())).await;
+        Box::pin(rooms.cluster.metadata().clone().begin_storage(rooms.peers.directory().storage())).await;
     }
 
     // A member serves clients and stamps their records, which a slow clock would make look old.

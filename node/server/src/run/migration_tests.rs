@@ -95,14 +95,14 @@ async fn write(rooms: &Rooms, topic: &str, index: i32) -> bool {
 
 async fn create(rooms: &Rooms, topic: &str) {
     let new = NewTopic { partitions: 1, ..NewTopic::named(topic, TopicId([topic.as_bytes()[0]; 16])) };
-    rooms.cluster.create_topic(&Caller::owner(), new, false).await.unwrap();
+    rooms.cluster.topics().create(&Caller::owner(), new, false).await.unwrap();
     settle().await;
 }
 
 async fn add_partition(rooms: &Rooms, topic: &str) {
     let topics = vec![MorePartitions { topic: topic.to_owned(), count: 2, assignments: None }];
     let more = Command::CreatePartitions(CreatePartitions { topics, validate_only: false });
-    rooms.cluster.control(Permit::node(more)).await.unwrap();
+    rooms.cluster.metadata().control(Permit::node(more)).await.unwrap();
     settle().await;
 }
 

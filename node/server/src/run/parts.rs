@@ -139,7 +139,7 @@ pub(super) fn build_rooms(
         clock,
         router: context.router.clone(),
         peers: peers.clone(),
-        reader,
+        log_reader: reader,
         budget: context.budget.clone(),
         fairness,
         reserve,

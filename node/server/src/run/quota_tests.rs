@@ -18,7 +18,7 @@ use super::tests::{serving, settle};
 
 async fn set(rooms: &Rooms, entity: QuotaEntity, key: &str, value: f64) {
     let change = QuotaChange::new(entity, [(key, Some(value))]).unwrap();
-    rooms.cluster.change_quota(&Caller::owner(), change).await.unwrap();
+    rooms.cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
     settle().await;
 }
 
@@ -30,7 +30,7 @@ fn user(name: &str) -> Caller {
 async fn connections_and_channels_count_until_they_end() {
     let node = serving(SimDisk::new(1)).await;
     let rooms = node.rooms();
-    let connect = || rooms.cluster.register_connection(ListenerLabel { listener: "amqp" }, &mut Stream::pair().0).0;
+    let connect = || rooms.cluster.connections().register(ListenerLabel { listener: "amqp" }, &mut Stream::pair().0).0;
     let (first, second) = (connect(), connect());
     first.note_login(&user("ann"), "/").unwrap();
     set(rooms, QuotaEntity::of_user("ann"), "max-connections", 1.0).await;
@@ -56,15 +56,15 @@ async fn each_partition_counts_and_declaring_what_exists_costs_nothing() {
     let (rooms, ann) = (node.rooms(), user("ann"));
     let declare = async |name: &str| {
         let start = Instant::now();
-        rooms.queues.declare_queue(&ann, "/", name, QueueSpec::default()).await.unwrap();
+        rooms.queues.topology().declare_queue(&ann, "/", name, QueueSpec::default()).await.unwrap();
         start.elapsed()
     };
     declare("known").await;
     set(rooms, QuotaEntity::of_user("ann"), "controller_mutation_rate", 0.1).await;
 
     let topic = |partitions| NewTopic { partitions, ..NewTopic::named("wide", TopicId([9; 16])) };
-    rooms.cluster.create_topic(&ann, topic(i32::MAX), false).await.unwrap_err();
-    rooms.cluster.create_topic(&ann, topic(3), false).await.unwrap();
+    rooms.cluster.topics().create(&ann, topic(i32::MAX), false).await.unwrap_err();
+    rooms.cluster.topics().create(&ann, topic(3), false).await.unwrap();
     assert!(declare("known").await < Duration::from_secs(5));
     assert!((25..=31).contains(&declare("new").await.as_secs()));
 }
@@ -79,8 +79,8 @@ async fn partitions_count_also_if_their_client_does_not_wait_for_them() {
 
     let topics = vec![NewTopic { partitions: 3, ..NewTopic::named("wide", TopicId([9; 16])) }];
     let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-    assert!(rooms.cluster.control_for(&ann, Permit::node(create)).now_or_never().is_none());
-    rooms.cluster.auto_create(&bob, "used", &rooms.cluster.auto_create_meter());
+    assert!(rooms.cluster.metadata().control_for(&ann, Permit::node(create)).now_or_never().is_none());
+    rooms.cluster.topics().auto_create(&bob, "used", &rooms.cluster.topics().auto_create_meter());
     settle().await;
     let owed = |caller: &Caller| rooms.access.throttle_of(caller).debt(Rate::Mutate).as_secs().div_ceil(1_000);
     assert_eq!([owed(&ann), owed(&bob)], [3, 4]);

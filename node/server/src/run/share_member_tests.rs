@@ -36,7 +36,7 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     timeout(WAIT_TIMEOUT, use_until_it_serves(rooms)).await.unwrap();
     let session = BTreeMap::from([("share.session.timeout.ms".to_owned(), "20000".to_owned())]);
     let configured = ConfigResource::Group(GROUP.to_owned());
-    rooms.cluster.change_configs(&Caller::owner(), configured, session, Vec::new(), false).await.unwrap();
+    rooms.cluster.settings().change_configs(&Caller::owner(), configured, session, Vec::new(), false).await.unwrap();
     rooms.groups.coordinator(GROUP).await.unwrap();
 
     heartbeat(rooms, "silent", 0).await.unwrap();
@@ -44,7 +44,7 @@ async fn members_follow_a_later_topic_and_expire_by_the_session_of_their_share_g
     assert_eq!(joined.assigned.map(|topic_partitions| topic_partitions.len()), Some(0));
     let topics = vec![NewTopic::named("orders", TOPIC)];
     let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-    rooms.cluster.control(Permit::node(create)).await.unwrap();
+    rooms.cluster.metadata().control(Permit::node(create)).await.unwrap();
 
     sleep(Duration::from_secs(15)).await;
     let shared = heartbeat(rooms, "busy", joined.epoch).await.unwrap();

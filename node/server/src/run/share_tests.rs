@@ -59,7 +59,7 @@ impl Scene {
     }
 
     async fn control(&self, command: Control) {
-        self.rooms.cluster.control(Permit::node(command)).await.unwrap();
+        self.rooms.cluster.metadata().control(Permit::node(command)).await.unwrap();
         settle().await;
     }
 
@@ -77,7 +77,7 @@ impl Scene {
         let ops = vec![ConfigOp { key: key.to_owned(), kind: OpKind::Set, value: Some(value.to_owned()) }];
         let alter =
             IncrementalAlterConfigs { changes: vec![IncrementalChange { resource, ops }], validate_only: false };
-        self.rooms.cluster.control(Permit::node(Control::IncrementalAlterConfigs(alter))).await.unwrap();
+        self.rooms.cluster.metadata().control(Permit::node(Control::IncrementalAlterConfigs(alter))).await.unwrap();
     }
 
     async fn configure(&self, key: &str, value: &str) {
@@ -329,7 +329,7 @@ async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
 async fn a_waiting_fetch_wakes_for_a_record_and_for_a_lost_right() {
     let scene = Scene::new().await;
     let owner = Caller::owner();
-    let secure = async |change| scene.rooms.cluster.secure_one(&owner, change).await.unwrap();
+    let secure = async |change| scene.rooms.cluster.security().secure_one(&owner, change).await.unwrap();
     let read = |kind: Kind, name: &str| Acl {
         kind,
         is_prefix: false,

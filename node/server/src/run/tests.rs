@@ -74,7 +74,7 @@ pub(super) async fn start_with(engine: Arc<dyn EngineFactory>, clock: Arc<dyn Cl
 
 /// Uses a link, a coordinator and a queue, so that their tasks start. `None` if the node does not serve.
 async fn try_to_use(rooms: &Rooms) -> Option<()> {
-    if !rooms.cluster.readiness().ready {
+    if !rooms.cluster.health().readiness().ready {
         return None;
     }
     // The node has no address of node 2, so this link dials nothing.
@@ -82,7 +82,12 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     rooms.groups.coordinator("readers").await.ok()?;
     rooms.groups.read_group("readers", |_| ()).await.ok()?;
 
-    let queue = rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default()).await.ok()?;
+    let queue = rooms
+        .queues
+        .topology()
+        .declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default())
+        .await
+        .ok()?;
     let (events, mut received) = mpsc::channel(1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
     let subscription =
@@ -99,7 +104,7 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
 
     let QueueEvent::Delivered(delivered) = received.recv().await? else { return None };
     subscription.settle(delivered[0].offset, Verdict::Accept);
-    rooms.cluster.readiness().ready.then_some(())
+    rooms.cluster.health().readiness().ready.then_some(())
 }
 
 pub(super) async fn use_until_it_serves(rooms: &Rooms) {
@@ -159,7 +164,7 @@ async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
             error = node.failed() => {
                 let sentence = format!("the background task '{name}' panicked: this is a drill");
                 assert_eq!(error.to_string(), sentence);
-                let readiness = rooms.cluster.readiness();
+                let readiness = rooms.cluster.health().readiness();
                 assert!(!readiness.ready, "{name}");
                 assert_eq!(readiness.reason, sentence);
             }
@@ -182,7 +187,7 @@ async fn no_endless_task_ends_before_the_doors_close() {
 
     node.rooms().stop();
     assert!(timeout(WAIT_TIMEOUT, node.failed()).await.is_err());
-    assert_eq!(node.rooms().cluster.readiness().reason, "this node is stopping");
+    assert_eq!(node.rooms().cluster.health().readiness().reason, "this node is stopping");
     node.stop().await;
 }
 
@@ -218,8 +223,8 @@ async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     let disk = SimDisk::new(1);
     let node = start_on(disk.clone()).await;
     timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
-    node.rooms().queues.create_stream(&Caller::owner(), "events").await.unwrap();
-    let stream = node.rooms().queues.stream("events").unwrap().unwrap();
+    node.rooms().queues.streams().create(&Caller::owner(), "events").await.unwrap();
+    let stream = node.rooms().queues.streams().get("events").unwrap().unwrap();
     let group = stream.group();
     let [trimmed, kept, unstored] = std::array::from_fn(|_| marked_record(&node));
 
@@ -251,7 +256,8 @@ async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_i
     let node = start_on(disk.clone()).await;
     timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
     let spec = QueueSpec { durable: true, ..QueueSpec::default() };
-    let queue = node.rooms().queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, "orders", spec).await.unwrap();
+    let queue =
+        node.rooms().queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, "orders", spec).await.unwrap();
     let group = queue.partition_group;
     let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
     let [first, unstored] = std::array::from_fn(|_| marked_record(&node));
@@ -283,8 +289,8 @@ async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_i
 async fn a_leader_refuses_a_publish_that_was_sent_to_another_term() {
     let node = start().await;
     timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
-    node.rooms().queues.create_stream(&Caller::owner(), "events").await.unwrap();
-    let group = node.rooms().queues.stream("events").unwrap().unwrap().group();
+    node.rooms().queues.streams().create(&Caller::owner(), "events").await.unwrap();
+    let group = node.rooms().queues.streams().get("events").unwrap().unwrap().group();
     send_record(&node, group, &marked_record(&node), None).await.unwrap();
 
     let send_to = async |term: u64| {

@@ -59,7 +59,7 @@ impl Client {
         let rooms = node.rooms().clone();
         let topics = vec![NewTopic::named("orders", TOPIC)];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-        rooms.cluster.control(Permit::node(create)).await.unwrap();
+        rooms.cluster.metadata().control(Permit::node(create)).await.unwrap();
         settle().await;
 
         let id = Permit::node(TransactionalId(ID));
@@ -152,7 +152,7 @@ async fn batches_keep_their_order_and_the_next_transaction_follows_the_markers_w
     assert_eq!(client.offset().await, (Some(5), false));
 
     let delete = Control::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Id(TOPIC)] });
-    client.rooms.cluster.control(Permit::node(delete)).await.unwrap();
+    client.rooms.cluster.metadata().control(Permit::node(delete)).await.unwrap();
     client.end(Outcome::Commit).await.unwrap();
     settle().await;
     assert_eq!(client.state().await, "CompleteCommit");
@@ -276,13 +276,13 @@ async fn a_producer_expires_as_configured_but_not_while_it_may_retry() {
     let mut client = Client::new(&node, true).await;
     let set = [(PRODUCER_ID_EXPIRATION.to_owned(), "1000".to_owned())].into();
     let change = SettingsChange { set, ..SettingsChange::default() };
-    client.rooms.cluster.change_settings(&Caller::owner(), change).await.unwrap();
+    client.rooms.cluster.settings().change(&Caller::owner(), change).await.unwrap();
     client.send(ID, 0, 0).await.unwrap();
     client.end(Outcome::Commit).await.unwrap();
 
     for (minutes, producers) in [(14_u32, 1), (2, 0)] {
         sleep(SECOND * 60 * minutes).await;
-        let local = client.rooms.log.led(partition(0), None).unwrap();
+        let local = client.rooms.log.led_partition(partition(0), None).unwrap();
         assert_eq!(local.raft().partition(|machine| machine.producers().len()), Some(producers));
     }
     client.send(ID, 0, 0).await.unwrap();
@@ -305,7 +305,7 @@ async fn a_deleted_topic_leaves_no_chart_and_no_metric() {
     assert_eq!(traces(), (true, true));
 
     let delete = Control::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Id(TOPIC)] });
-    client.rooms.cluster.control(Permit::node(delete)).await.unwrap();
+    client.rooms.cluster.metadata().control(Permit::node(delete)).await.unwrap();
     sleep(30 * SECOND).await;
     assert_eq!(traces(), (false, false));
     node.stop().await;

@@ -72,9 +72,9 @@ impl Deletions {
         let before = self.old_policies.retention(old, topic, node);
         let after = self.new_policies.retention(new, changed, node);
         // Queues and streams are never compacted.
-        let compaction = new.compaction(changed, node).filter(|_| old.queue_of_topic(topic.id).is_none());
+        let compaction = new.configs().compaction(changed, node).filter(|_| old.queue_of_topic(topic.id).is_none());
         let compacts_more = compaction.is_some_and(|after| {
-            old.compaction(topic, node).is_none_or(|before| {
+            old.configs().compaction(topic, node).is_none_or(|before| {
                 after.lag_ms_min < before.lag_ms_min
                     || after.lag_ms_max < before.lag_ms_max
                     || after.dirty_ratio_min < before.dirty_ratio_min
@@ -91,12 +91,12 @@ impl Deletions {
 
     fn delivery_findings(&self, old: &Image, new: &Image, queue: &Queue) -> Vec<Finding> {
         if queue.is_stream() {
-            let both = old.subject_stream(queue).zip(new.subject_stream(queue));
+            let both = old.streams().subject_stream(queue).zip(new.streams().subject_stream(queue));
             return both.map(|(before, after)| stream_findings(before, after)).unwrap_or_default();
         }
         let before = self.old_policies.rules(old, queue).arguments;
         let mut findings = queue_findings(&before, &self.new_policies.rules(new, queue).arguments);
-        let reclaims = |image: &Image| image.broker_value(RECLAIM_HISTORY, None) == "true";
+        let reclaims = |image: &Image| image.configs().broker_value(RECLAIM_HISTORY, None) == "true";
         findings.push((reclaims(new) && !reclaims(old), "its history is deleted when a disk is nearly full"));
         findings
     }

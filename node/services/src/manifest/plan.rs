@@ -68,7 +68,7 @@ impl Plan {
         commit_steps(rooms, caller, &self.stream_limits).await?;
         commit_steps(rooms, caller, &self.steps).await?;
         if !self.quotas.is_empty() {
-            for result in Box::pin(rooms.cluster.change_quotas(caller, self.quotas, false)).await? {
+            for result in Box::pin(rooms.cluster.settings().change_quotas(caller, self.quotas, false)).await? {
                 result?;
             }
         }
@@ -85,7 +85,7 @@ impl Plan {
         }
         commit_configs(rooms, caller, changes).await?;
         commit_steps(rooms, caller, &routes).await?;
-        rooms.cluster.spread(rooms.image().version).await;
+        rooms.cluster.metadata().spread(rooms.image().version).await;
         Ok(())
     }
 
@@ -111,7 +111,7 @@ fn security_order(change: &SecurityChange) -> u8 {
 
 async fn commit_security(rooms: &Rooms, caller: &Caller, changes: Vec<SecurityChange>) -> Result<(), Rejection> {
     if !changes.is_empty() {
-        Box::pin(rooms.cluster.secure_all(caller, changes)).await?;
+        Box::pin(rooms.cluster.security().secure_all(caller, changes)).await?;
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ async fn commit_configs(rooms: &Rooms, caller: &Caller, changes: Vec<Incremental
     }
     let actions: Vec<String> = changes.iter().map(|one| format!("apply the configs of {}", one.resource)).collect();
     let permit = rooms.access.authorize(caller, Run, alter_configs(changes))?;
-    accepted(rooms.cluster.control(permit).await?.outcome)?;
+    accepted(rooms.cluster.metadata().control(permit).await?.outcome)?;
     for action in actions {
         rooms.access.note_change(caller, action);
     }
@@ -165,12 +165,12 @@ impl Step {
             }
             // The administrator needs no grant here, and gains none in a new virtual host (ADR 055).
             let node = Caller::owner();
-            Box::pin(rooms.queues.commit_drafted(&node, command)).await?;
+            Box::pin(rooms.queues.topology().commit_drafted(&node, command)).await?;
             return Ok(());
         }
 
         let permit = rooms.access.authorize(caller, Run, self.command.clone())?;
-        accepted(rooms.cluster.control(permit).await?.outcome)?;
+        accepted(rooms.cluster.metadata().control(permit).await?.outcome)?;
         if let Command::CreateTopics(create) = &self.command {
             let image = rooms.image();
             let last = create.topics.last().and_then(|new| image.topic_by_id(new.id)?.partitions.last());
@@ -184,7 +184,7 @@ impl Step {
 
 pub fn bound_stream(image: &Image, vhost: &str, name: &str) -> Option<BoundStream> {
     let queue = image.topology.vhost(vhost)?.queue(name)?;
-    let rules = image.subject_stream(queue)?.clone();
+    let rules = image.streams().subject_stream(queue)?.clone();
     Some(BoundStream { stream: StreamHandle::from_queue(queue.clone()), rules })
 }
 

@@ -85,7 +85,7 @@ pub async fn plan_user(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(
     let password = new_password(entry, &current.password).await?;
     if password.is_some() && !planner.has_checked_peer_ports {
         planner.has_checked_peer_ports = true;
-        Box::pin(planner.rooms.cluster.check_peer_ports()).await?;
+        Box::pin(planner.rooms.cluster.security().check_peer_ports()).await?;
     }
 
     let identities = identity_changes(planner, entry, &current)?;

@@ -55,7 +55,7 @@ pub fn describe(image: &Image, inventory: &mut Inventory) {
             (LogKind::RedisStream, _) => (EntryKind::RedisStream, queue.name.as_str()),
             _ => continue,
         };
-        let config = image.subject_stream(queue).map(|rules| stream_config(&queue.name, rules));
+        let config = image.streams().subject_stream(queue).map(|rules| stream_config(&queue.name, rules));
         let mut fields = json!(shown(kind, &json!(config)));
         fields["name"] = json!(name);
         fields["vhost"] = json!(queue.vhost);

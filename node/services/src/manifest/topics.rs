@@ -25,7 +25,8 @@ use crate::rooms::Rooms;
 pub fn describe(image: &Image, inventory: &mut Inventory) {
     let mut configs = image.settings.cluster.clone();
     configs.retain(|key, _| config::broker_key(key).is_some_and(|key| !key.is_sensitive()));
-    inventory.add(EntryKind::Cluster, json!({ "streams": image.streams_enabled(), "configs": shown(&configs) }));
+    inventory
+        .add(EntryKind::Cluster, json!({ "streams": image.streams().streams_enabled(), "configs": shown(&configs) }));
 
     for topic in image.visible_topics().filter(|topic| !topic.is_internal() && owner(image, topic).is_none()) {
         let CreatedTopic { name, partitions, replication, .. } = CreatedTopic::from(&**topic);
@@ -68,7 +69,7 @@ fn shown(configs: &Configs) -> Configs {
 
 pub fn plan_cluster(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Rejection> {
     let enabled: bool = entry.required("streams")?;
-    if enabled != planner.original.streams_enabled() {
+    if enabled != planner.original.streams().streams_enabled() {
         planner.add_step(entry, Command::SwitchStreams(Named(StreamSwitch { enabled })))?;
     }
     let change = try_configs(planner, entry, "configs", ConfigResource::Cluster)?;
@@ -89,7 +90,7 @@ pub fn plan_topic(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Re
     let NewTopic { partitions, replication, .. } = new;
     let mut create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
     if replication == 2 {
-        planner.rooms.cluster.make_three_of_two(&mut create);
+        planner.rooms.cluster.metadata().make_three_of_two(&mut create);
     }
     let effective_replication = create.topics[0].replication;
 
@@ -161,7 +162,7 @@ fn try_configs(
     table: &str,
     resource: ConfigResource,
 ) -> Result<Option<IncrementalChange>, Rejection> {
-    let current = planner.draft.image().configs_of(&resource)?;
+    let current = planner.draft.image().configs().configs_of(&resource)?;
     let mut ops = Vec::new();
     for (key, value) in read_configs(planner, entry, table, &resource)? {
         if current.get(&key) != Some(&value) {

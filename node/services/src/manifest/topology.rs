@@ -53,7 +53,7 @@ fn describe_vhost(image: &Image, vhost: &str, contents: &Vhost, inventory: &mut 
             Destination::Queue(name) => contents.queue(name).is_some_and(|queue| is_temporary(queue)),
             Destination::Exchange(_) => false,
         };
-        if !ends_with_client && image.subject_of(vhost, &binding).is_none() {
+        if !ends_with_client && image.streams().subject_of(vhost, &binding).is_none() {
             let arguments = values(&binding.arguments);
             inventory.add(EntryKind::Binding, json!(BindingReport { arguments, ..BindingReport::of(vhost, binding) }));
         }

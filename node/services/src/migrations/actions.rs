@@ -230,7 +230,7 @@ impl Action<'_> {
 
         let version = proposed?;
         self.image = self.cluster.image();
-        self.cluster.spread(version).await;
+        self.cluster.metadata().spread(version).await;
         Ok(version)
     }
 }

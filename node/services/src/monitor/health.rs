@@ -44,7 +44,7 @@ impl Monitor {
 
     pub(super) async fn nodes_and_health(&self) -> (Vec<NodeReport>, Vec<Finding>) {
         let (nodes, mut reported, damaged, low_disks, limits, mut leaderless, migrations, recovery) = tokio::join!(
-            self.cluster.nodes_with_state(),
+            self.cluster.nodes().list_with_state(),
             Box::pin(self.reported_findings()),
             Box::pin(self.damage_of_all_nodes()),
             self.low_disks(),
@@ -93,7 +93,7 @@ impl Monitor {
 
     /// Other findings report a disk that fails or hangs.
     async fn unfinished_recovery(&self) -> Option<Finding> {
-        let is_unfinished = timeout(DISK_TIMEOUT, raft::is_recovery_unfinished(&self.reader)).await;
+        let is_unfinished = timeout(DISK_TIMEOUT, raft::is_recovery_unfinished(&self.log_reader)).await;
         matches!(is_unfinished, Ok(Ok(true))).then_some(Finding::RecoveryUnfinished)
     }
 
@@ -132,7 +132,7 @@ impl Monitor {
         let health = &self.metrics().health;
         health.info.clear();
         health.info.get_or_create(&NodeLabel { cluster_id: self.cluster_id(), node_id: self.node_id().0 }).set(1);
-        health.ready.set(self.cluster.readiness().ready.into());
+        health.ready.set(self.cluster.health().readiness().ready.into());
         health.archive_age.show(archive.age_ms);
         show_disk_quotas(self);
 
@@ -150,7 +150,7 @@ impl Monitor {
         if let Some(reason) = self.cluster.access().certificate_fault() {
             reported.push(Finding::CertificateInvalid { node: self.node_id().0, reason });
         }
-        let findings = self.judge(&self.cluster.nodes(), &self.leaderless(), reported);
+        let findings = self.judge(&self.cluster.nodes().list(), &self.leaderless(), reported);
         for kind in MEASURED {
             let count: u64 = findings.iter().filter(|finding| finding.kind() == kind).map(Finding::count).sum();
             let severity = if kind.severity == Severity::Problem { "problem" } else { "warning" };
@@ -160,8 +160,8 @@ impl Monitor {
 
     /// Whether a replica is on a dead node or out of sync.
     pub fn is_under_replicated(&self, partition: &Partition) -> bool {
-        partition.nodes().iter().any(|node| self.cluster.is_absent(*node))
-            || !self.cluster.behind(partition.group).is_empty()
+        partition.nodes().iter().any(|node| self.cluster.health().is_absent(*node))
+            || !self.cluster.replicas().behind(partition.group).is_empty()
     }
 
     /// How many of the nodes that founded the cluster have not registered yet.
@@ -182,10 +182,11 @@ impl Monitor {
         let mut findings = reported;
         findings.extend(disk_quota_findings(self));
         findings.extend(waiting_copies(self.disk_spaces()));
-        findings.extend(self.cluster.forks().into_iter().map(|reason| Finding::Fork { reason }));
-        findings
-            .extend(self.cluster.differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }));
-        if let Some(missing) = self.cluster.missing_majority() {
+        findings.extend(self.cluster.health().forks().into_iter().map(|reason| Finding::Fork { reason }));
+        findings.extend(
+            self.cluster.digests().differences().into_iter().map(|difference| Finding::ReplicasDiffer { difference }),
+        );
+        if let Some(missing) = self.cluster.health().missing_majority() {
             findings.push(Finding::NoMajority { missing: missing.iter().map(|node| node.0).collect() });
         }
         if leaderless.contains(&GroupId::CONTROLLER) {
@@ -210,7 +211,7 @@ impl Monitor {
     }
 
     fn judge_nodes(&self, nodes: &[NodeReport], findings: &mut Vec<Finding>) {
-        let readiness = self.cluster.readiness();
+        let readiness = self.cluster.health().readiness();
         if !readiness.ready {
             findings.push(Finding::NodeUnready { node: self.node_id().0, reason: readiness.reason });
         }
@@ -223,7 +224,7 @@ impl Monitor {
         for report in nodes {
             let node = report.id.0;
             let not_ready = report.state.as_ref().and_then(|state| state.not_ready.clone());
-            if self.cluster.is_absent(report.id) {
+            if self.cluster.health().is_absent(report.id) {
                 findings.push(Finding::NodeDown { node });
             } else if let Some(reason) = not_ready.filter(|_| report.id != self.node_id()) {
                 findings.push(Finding::NodeUnready { node, reason });
@@ -231,7 +232,7 @@ impl Monitor {
             for other in report.cut_from.iter().filter(|other| other.0 > node) {
                 findings.push(Finding::LinkCut { nodes: [node, other.0] });
             }
-            if self.cluster.stalls(report.id) {
+            if self.cluster.health().stalls(report.id) {
                 findings.push(Finding::NodeStalls { node });
             }
             match image.duty(report.id) {
@@ -255,7 +256,7 @@ impl Monitor {
 
     /// The faults in the verdicts of this node and of all other running nodes.
     fn node_faults(&self, nodes: &[NodeReport]) -> BTreeMap<NodeId, NodeFault> {
-        let running = nodes.iter().map(|report| report.id).filter(|node| !self.cluster.is_absent(*node));
+        let running = nodes.iter().map(|report| report.id).filter(|node| !self.cluster.health().is_absent(*node));
         running.chain([self.node_id()]).filter_map(|node| Some((node, self.verdicts().of(node).fault?))).collect()
     }
 
@@ -278,11 +279,11 @@ impl Monitor {
             findings.push(Finding::UnderReplicated { partitions: count as u64 });
         }
 
-        let topics = self.cluster.topics_with_replicas(2);
+        let topics = self.cluster.metadata().topics_with_replicas(2);
         if !topics.is_empty() {
             findings.push(Finding::TwoReplicas { topics });
         }
-        let topics = self.cluster.topics_with_replicas(1);
+        let topics = self.cluster.metadata().topics_with_replicas(1);
         if !topics.is_empty() && nodes > 1 {
             findings.push(Finding::OneReplica { topics });
         }

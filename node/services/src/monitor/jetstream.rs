@@ -79,7 +79,7 @@ impl Monitor {
         }
 
         for vhost in image.topology.vhosts.keys() {
-            for (queue, rules) in image.subject_streams(vhost) {
+            for (queue, rules) in image.streams().subject_streams(vhost) {
                 let log = queue.partition_group;
                 let led = self.leader(log).node.zip(logs.usages.get(&log).copied());
                 report.unknown += usize::from(led.is_none());

@@ -184,7 +184,7 @@ impl Monitor {
         let limits = &self.config().limits;
         let of_node = [
             capacity::REPLICAS.fill(self.router.replicas(), limits.partitions_max),
-            capacity::CONNECTIONS.fill(self.cluster.clients_here().len(), limits.connections_max),
+            capacity::CONNECTIONS.fill(self.cluster.connections().clients_here().len(), limits.connections_max),
             capacity::NODE_CURSORS.fill(cursors, limits.cursors_max),
             capacity::NODE_READERS.fill(readers, limits.cursors_max),
         ];

@@ -47,7 +47,13 @@ impl Monitor {
     }
 
     async fn dead_letter_queues(&self) -> BTreeSet<ChartTarget> {
-        self.queues.dead_letter_routes().await.iter().map(|route| ChartTarget::Queue(route.target)).collect()
+        self.queues
+            .inspection()
+            .dead_letter_routes()
+            .await
+            .iter()
+            .map(|route| ChartTarget::Queue(route.target))
+            .collect()
     }
 }
 

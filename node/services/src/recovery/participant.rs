@@ -33,7 +33,7 @@ pub(super) async fn answer(recovery: &Recovery, question: RecoveryQuestion) -> R
     let answer = match question {
         RecoveryQuestion::Survey => RecoveryAnswer::Survey(survey(recovery, &context).await?),
         RecoveryQuestion::Metadata => {
-            let metadata = raft::stored_metadata(&recovery.reader).await.map_err(RemoteError::failed)?;
+            let metadata = raft::stored_metadata(&recovery.log_reader).await.map_err(RemoteError::failed)?;
             return Ok(Answered::Frames(Some(Frames(metadata))));
         }
         RecoveryQuestion::Installation { token } => {
@@ -69,7 +69,7 @@ async fn stored_replicas(recovery: &Recovery) -> io::Result<BTreeMap<GroupId, St
     let is_running = |group: GroupId| recovery.router.raft(group).is_some_and(|raft| raft.quarantined().is_none());
     let deadline = Instant::now() + REPAIR_TIMEOUT;
     loop {
-        let replicas = raft::stored_replicas(&recovery.reader).await?;
+        let replicas = raft::stored_replicas(&recovery.log_reader).await?;
         let awaits_repair = replicas.iter().any(|(group, replica)| replica.is_quarantined && is_running(*group));
         if !awaits_repair || Instant::now() >= deadline {
             return Ok(replicas);
@@ -81,7 +81,7 @@ async fn stored_replicas(recovery: &Recovery) -> io::Result<BTreeMap<GroupId, St
 /// The nodes that may be running.
 async fn heard_nodes(recovery: &Recovery) -> BTreeSet<NodeId> {
     // A node that has just started has not loaded its metadata yet.
-    let image = raft::stored_image(&recovery.reader).await.unwrap_or_else(|_| recovery.image());
+    let image = raft::stored_image(&recovery.log_reader).await.unwrap_or_else(|_| recovery.image());
     // A node that was turned off a moment ago still counts as alive.
     sleep(recovery.config.raft.node_dead_after.min(SILENCE_TIMEOUT / 2)).await;
 

@@ -138,12 +138,12 @@ async fn begin(rooms: Rooms, name: String, outline: Outline, has_subjects: bool)
     let rules = has_subjects.then(|| SubjectStream { subjects: vec![name.clone()], limits, note: String::new() });
     let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules };
     let request = RestoreRequest { cluster_id: rooms.image().cluster_id.clone(), stream, outline, dry_run: false };
-    rooms.queues.begin_restore(&Caller::owner(), request).await.is_ok()
+    rooms.queues.restore().begin(&Caller::owner(), request).await.is_ok()
 }
 
 async fn send(rooms: Rooms, name: String, step: Bytes) -> bool {
-    let Some(queue) = rooms.queues.queue(DEFAULT_VHOST, &name) else { return false };
-    rooms.queues.continue_restore(&Caller::owner(), queue.topic, step).await.is_ok()
+    let Some(queue) = rooms.queues.topology().queue(DEFAULT_VHOST, &name) else { return false };
+    rooms.queues.restore().advance(&Caller::owner(), queue.topic, step).await.is_ok()
 }
 
 /// The entries, and the ids of the pending ones.

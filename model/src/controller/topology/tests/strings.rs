@@ -13,7 +13,7 @@ impl World {
     }
 
     fn strings(&self) -> Option<TopicId> {
-        self.machine.image().strings().map(|log| log.topic)
+        self.machine.image().streams().strings().map(|log| log.topic)
     }
 }
 
@@ -41,7 +41,7 @@ fn no_name_and_no_id_of_a_client_reaches_the_log() {
     assert!(matches!(deleted, Outcome::Deleted(each) if each.iter().all(Result::is_err)));
 
     let image = world.machine.image();
-    assert!(image.configs_of(&ConfigResource::Topic(STRINGS_TOPIC.to_owned())).is_err());
+    assert!(image.configs().configs_of(&ConfigResource::Topic(STRINGS_TOPIC.to_owned())).is_err());
     assert_eq!(image.visible_topics().count(), 0);
     assert_eq!(world.strings(), Some(log));
 }
@@ -50,10 +50,10 @@ fn no_name_and_no_id_of_a_client_reaches_the_log() {
 fn a_snapshot_keeps_the_log_with_its_limits() {
     let (world, _) = with_strings();
     let image = ControllerMachine::restore(world.machine.snapshot()).image();
-    let log = image.strings().expect("restored");
-    assert_eq!(Some(log), world.machine.image().strings());
+    let log = image.streams().strings().expect("restored");
+    assert_eq!(Some(log), world.machine.image().streams().strings());
     assert_eq!(log.kind(), LogKind::RedisStrings);
-    assert_eq!(image.subject_stream(log).map(|rules| rules.limits), Some(limits_of(1, false)));
+    assert_eq!(image.streams().subject_stream(log).map(|rules| rules.limits), Some(limits_of(1, false)));
 }
 
 #[test]

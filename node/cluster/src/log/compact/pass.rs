@@ -268,7 +268,7 @@ impl<'a> Pass<'a> {
     }
 
     fn fits_full_disk(&self, before: u64, left: u64) -> bool {
-        let reserve = self.log.reader.disk_free().unwrap_or(0).min(self.log.config.storage.disk_free_bytes_min);
+        let reserve = self.log.log_reader.disk_free().unwrap_or(0).min(self.log.config.storage.disk_free_bytes_min);
         left <= reserve / RESERVE_PART && 2 * left <= before
     }
 

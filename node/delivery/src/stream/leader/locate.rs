@@ -19,8 +19,13 @@ impl StreamLeader {
             RangeBound::TimeMs(time) => SeekTo::TimeMs(time),
             RangeBound::Id(id) => return self.locate_id(id).await,
         };
-        let offset =
-            self.log.context.node_logs().offset_of(&self.log.local, position).await.map_err(|_| CallError::Retry)?;
+        let offset = self
+            .log
+            .context
+            .node_logs()
+            .offset_at_position(&self.log.local, position)
+            .await
+            .map_err(|_| CallError::Retry)?;
         self.log.machine(|machine| offset.min(machine.last_stable_offset()))
     }
 

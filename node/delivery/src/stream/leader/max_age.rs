@@ -28,8 +28,14 @@ impl StreamLeader {
     /// after a removal, otherwise the time until the oldest record expires, or `i64::MAX` if there is no record to wait
     /// for.
     pub(crate) async fn trim_by_age(&self) -> Result<i64> {
-        let age_ms =
-            self.log.context.image.borrow().subject_stream(&self.log.queue).and_then(|stream| stream.limits.age_ms);
+        let age_ms = self
+            .log
+            .context
+            .image
+            .borrow()
+            .streams()
+            .subject_stream(&self.log.queue)
+            .and_then(|stream| stream.limits.age_ms);
         let is_loading = self.log.machine(|machine| machine.stream().is_loading())?;
         let Some(age_ms) = age_ms.filter(|_| !is_loading) else { return Ok(i64::MAX) };
         if self.log.is_mirrored() {

@@ -9,7 +9,7 @@ use node_base::log_limit::LogLimit;
 use tokio::time::sleep;
 
 use super::{CHECK_INTERVAL, TRIM_DELAY};
-use crate::queues::Queues;
+use crate::queues::QueueHistory;
 
 /// History is deleted above this share of a quota. It is below the share at which a health finding appears.
 const RECLAIM_PERCENT: u64 = 70;
@@ -21,63 +21,65 @@ struct TenantHistory {
     bytes: u64,
 }
 
-/// Never returns.
-#[doc(hidden)]
-pub async fn reclaim_tenant_history(queues: Queues) {
-    let logged = LogLimit::default();
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        let deletions = plan_deletions(&queues);
-        if deletions.is_empty() {
-            continue;
-        }
-
-        for deletion in deletions {
-            let reclaimed = queues.reclaim(deletion.bytes, Some(&deletion.topics), &logged).await;
-            if reclaimed.is_none() && logged.count("").is_some() {
-                tracing::warn!(
-                    "a disk quota is nearly reached, but queue history is not deleted: cannot determine which \
-                     consumer groups read it"
-                );
-            }
-        }
-        sleep(TRIM_DELAY).await;
-    }
-}
-
-/// The history to delete from the queues that this node leads.
-fn plan_deletions(queues: &Queues) -> Vec<TenantHistory> {
-    let mut usage = queues.disk_quotas().usage();
-    usage.retain(|_, usage| usage.is_current && usage.bytes_above(RECLAIM_PERCENT) > 0);
-    if usage.is_empty() {
-        return Vec::new();
-    }
-
-    let image = queues.image();
-    let tenants = DiskTenants::new(usage.keys());
-    let mut led = BTreeMap::<&QuotaEntity, TenantHistory>::new();
-    for (id, stretch) in queues.reclaimable(&image) {
-        let (Some(topic), Some(queue)) = (image.topic_by_id(id), image.queue_of_topic(id)) else { continue };
-        if queues.router.leader(queue.partition_group).node != Some(queues.node_id()) {
-            continue;
-        }
-        for tenant in tenants.of_topic(&image, topic) {
-            let history = led.entry(tenant).or_default();
-            history.topics.insert(id);
-            history.bytes += stretch.bytes;
-        }
-    }
-
-    led.into_iter()
-        .map(|(tenant, history)| TenantHistory { bytes: share_of_excess(usage[tenant], history.bytes), ..history })
-        .collect()
-}
-
 /// All nodes see the same excess, so each deletes only in proportion to the history that it leads.
 fn share_of_excess(usage: DiskQuotaUsage, led_bytes: u64) -> u64 {
     let excess = u128::from(usage.bytes_above(RECLAIM_PERCENT));
     let share = (excess * u128::from(led_bytes)).div_ceil(u128::from(usage.used_bytes));
     u64::try_from(share).unwrap_or(led_bytes)
+}
+
+impl QueueHistory {
+    /// Never returns.
+    #[doc(hidden)]
+    pub async fn reclaim_tenant_history(self) {
+        let logged = LogLimit::default();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let deletions = self.plan_deletions();
+            if deletions.is_empty() {
+                continue;
+            }
+
+            for deletion in deletions {
+                let reclaimed = self.reclaim(deletion.bytes, Some(&deletion.topics), &logged).await;
+                if reclaimed.is_none() && logged.count("").is_some() {
+                    tracing::warn!(
+                        "a disk quota is nearly reached, but queue history is not deleted: cannot determine which \
+                         consumer groups read it"
+                    );
+                }
+            }
+            sleep(TRIM_DELAY).await;
+        }
+    }
+
+    /// The history to delete from the queues that this node leads.
+    fn plan_deletions(&self) -> Vec<TenantHistory> {
+        let mut usage = self.cluster.disk_quotas().usage();
+        usage.retain(|_, usage| usage.is_current && usage.bytes_above(RECLAIM_PERCENT) > 0);
+        if usage.is_empty() {
+            return Vec::new();
+        }
+
+        let image = self.cluster.image();
+        let tenants = DiskTenants::new(usage.keys());
+        let mut led = BTreeMap::<&QuotaEntity, TenantHistory>::new();
+        for (id, stretch) in self.reclaimable(&image) {
+            let (Some(topic), Some(queue)) = (image.topic_by_id(id), image.queue_of_topic(id)) else { continue };
+            if self.cluster.router.leader(queue.partition_group).node != Some(self.cluster.node_id()) {
+                continue;
+            }
+            for tenant in tenants.of_topic(&image, topic) {
+                let history = led.entry(tenant).or_default();
+                history.topics.insert(id);
+                history.bytes += stretch.bytes;
+            }
+        }
+
+        led.into_iter()
+            .map(|(tenant, history)| TenantHistory { bytes: share_of_excess(usage[tenant], history.bytes), ..history })
+            .collect()
+    }
 }
 
 #[cfg(test)]

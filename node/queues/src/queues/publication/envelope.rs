@@ -35,7 +35,7 @@ impl PublishEnvelope {
         let keys: Vec<_> = keys.iter().map(key_text).collect();
         let keys: Vec<&str> = keys.iter().map(AsRef::as_ref).collect();
         let routed = Routed { keys: &keys, headers: &headers, waits: false };
-        let route = queues.route(vhost, &exchange, &routed).unwrap_or_default();
+        let route = queues.topology().route(vhost, &exchange, &routed).unwrap_or_default();
         route.queues.iter().chain(&route.late).try_for_each(|queue| queues.check_disk_quota(queue.topic))
     }
 }

@@ -114,11 +114,11 @@ impl Publication {
         let delay_ms = delay::read(&headers.0);
         let routed = Routed { keys: &keys, headers, waits: delay_ms != Some(0) };
         let exchange = content.exchange.to_string_lossy();
-        let Ok(Route { queues, late }) = self.queues.route(vhost, &exchange, &routed) else {
+        let Ok(Route { queues, late }) = self.queues.topology().route(vhost, &exchange, &routed) else {
             return Err(InvalidMessage::NoExchange(exchange.into_owned(), vhost.to_string()));
         };
 
-        let heeds_keys = self.queues.may_heed_keys(&queues) || self.queues.may_heed_keys(&late);
+        let heeds_keys = self.queues.topology().may_heed_keys(&queues) || self.queues.topology().may_heed_keys(&late);
         let key = if heeds_keys { self.key() } else { None };
         let options = PublishOptions { priority: headers.0.priority, delay_ms: None, ttl_ms, key, is_kept: false };
         let now_ms = self.queues.clock().stamp_ms();
@@ -250,7 +250,7 @@ impl Queues {
         }
         let Some((queue, error)) = failed else { return Ok(()) };
 
-        self.0.cluster.log_nack(error);
+        self.0.cluster.health().log_nack(error);
         let taken = sent.iter().flatten().count();
         Err(NotConfirmed::Queue { queue: queue.clone(), error: error.clone(), taken, all: sent.len() })
     }

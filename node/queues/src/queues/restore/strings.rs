@@ -9,18 +9,18 @@ use node_delivery::{StreamError, StringsState};
 use tokio::time::{Instant, sleep};
 
 use super::NotRestored;
-use crate::queues::Queues;
-use crate::queues::strings::creation;
+use crate::queues::QueueRestore;
+use crate::queues::streams::strings::creation;
 
 /// How long, and how often, a restore asks the log's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Queues {
+impl QueueRestore {
     /// Returns the topic of the new log, which stays sealed until its load ends; `None` in a dry run.
     pub(super) async fn begin_strings(&self, outline: Outline, dry_run: bool) -> Result<Option<TopicId>, NotRestored> {
-        let image = self.image();
-        let old = image.strings().and_then(|log| Some((log, image.subject_stream(log)?.limits)));
+        let image = self.cluster.image();
+        let old = image.streams().strings().and_then(|log| Some((log, image.streams().subject_stream(log)?.limits)));
         // An interrupted restore may have left a seal on keys, which only the real run lifts.
         if old.is_some_and(|(_, limits)| !limits.is_sealed) && self.state_from(0).await?.keys > 0 {
             return Err(NotRestored::StringsExist);
@@ -31,9 +31,9 @@ impl Queues {
 
         match old {
             Some((log, limits)) => self.replace_if_empty(log, limits).await?,
-            None => self.put_strings(creation(None)).await?,
+            None => self.streams.put_strings(creation(None)).await?,
         }
-        let log = self.strings_log().ok_or(StreamError::Deleted)?;
+        let log = self.streams.strings_log().ok_or(StreamError::Deleted)?;
         match self.begin_load(log.queue(), outline).await {
             Err(NotRestored::Taken(_)) => Err(NotRestored::StringsExist),
             begun => begun.map(|()| Some(log.queue().topic)),
@@ -44,13 +44,13 @@ impl Queues {
         let version = limits.version + 1;
         let change = |version, is_sealed| {
             let limits = StreamLimits { version, is_sealed, ..limits };
-            self.put_strings(PutStrings { topic: log.topic, limits, ..creation(None) })
+            self.streams.put_strings(PutStrings { topic: log.topic, limits, ..creation(None) })
         };
         change(version, true).await?;
 
         let replaced = match self.state_from(version).await {
             Ok(state) if state.keys > 0 => Err(NotRestored::StringsExist),
-            Ok(_) => self.put_strings(creation(Some((log.topic, version)))).await.map_err(NotRestored::from),
+            Ok(_) => self.streams.put_strings(creation(Some((log.topic, version)))).await.map_err(NotRestored::from),
             Err(silent) => Err(silent.into()),
         };
         if replaced.is_err() {
@@ -63,7 +63,7 @@ impl Queues {
     async fn state_from(&self, version: u64) -> Result<StringsState, StreamError> {
         let until = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < until {
-            match self.strings_state().await {
+            match self.streams.strings_state().await {
                 Ok(Some(state)) if state.version >= version => return Ok(state),
                 _ => sleep(POLL_INTERVAL).await,
             }

@@ -11,7 +11,7 @@ use model::controller::topology::{NewQueue, Queue, TopologyChange, VhostMetadata
 use model::controller::{self, Command, Image, Outcome, Terms, TopologyCommand, TopologyError};
 use model::level::Level;
 use model::named::Named;
-use node_base::Policies;
+use node_base::{Base, Policies};
 use node_cluster::access::{Caller, Forbidden, Run};
 use node_cluster::random_topic_id;
 use tokio::time::{Instant, sleep};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     BindingReport, ExchangeDeclaration, PolicyDeclaration, QueueDeclaration, StreamDeclaration, TopologyFailure,
 };
-use crate::queues::Queues;
+use crate::queues::QueueTopology;
 
 /// How often one change is proposed, each time with the deadline of a controller command.
 const ATTEMPTS: usize = 6;
@@ -101,7 +101,7 @@ impl Draft {
         {
             known.check_same_order(&new.spec)?;
         }
-        let change = self.image.with_streams(&vhost, change)?;
+        let change = self.image.streams().with_streams(&vhost, change)?;
         let command = TopologyCommand { vhost, change };
         Ok(self.image.try_topology(command.clone(), &self.terms)?.then_some(command))
     }
@@ -142,15 +142,15 @@ impl QueueDeclaration {
     }
 }
 
-impl Queues {
+impl QueueTopology {
     /// The change that declaring this queue would make, so that a form can check it and its rights beforehand.
     ///
     /// # Errors
     /// An argument is refused.
     pub fn preview_queue(&self, wanted: &QueueDeclaration) -> Result<TopologyChange, TopologyError> {
         let change = wanted.change()?.at_level3();
-        self.image().check_order(&wanted.vhost, &change)?;
-        let change = self.image().with_streams(&wanted.vhost, change)?;
+        self.cluster.image().check_order(&wanted.vhost, &change)?;
+        let change = self.cluster.image().streams().with_streams(&wanted.vhost, change)?;
         Ok(self.as_committed(&wanted.vhost, change))
     }
 
@@ -158,12 +158,12 @@ impl Queues {
     ///
     /// # Errors
     /// The controller cannot be reached.
-    pub async fn draft_topology(&self) -> Result<Draft, TopologyFailure> {
-        let has_level3 = self.0.cluster.has_level3().await;
+    pub async fn draft(&self) -> Result<Draft, TopologyFailure> {
+        let has_level3 = self.cluster.metadata().has_level3().await;
         // A stale image would show deleted things as present.
-        self.refresh_topology().await?;
-        let image = Image::clone(&self.image());
-        Ok(Draft { terms: self.0.cluster.terms(&image), image, has_level3 })
+        self.refresh().await?;
+        let image = Image::clone(&self.cluster.image());
+        Ok(Draft { terms: self.cluster.metadata().terms(&image), image, has_level3 })
     }
 
     /// Checks a command of a [`Draft`] for a dry run. A new virtual host will be the caller's own.
@@ -173,7 +173,7 @@ impl Queues {
     pub fn try_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), Forbidden> {
         let change = self.as_committed(&command.vhost, command.change.clone());
         if self.has_vhost(&command.vhost) {
-            self.access().authorize(caller, Run, TopologyCommand { vhost: command.vhost.clone(), change })?;
+            self.cluster.access().authorize(caller, Run, TopologyCommand { vhost: command.vhost.clone(), change })?;
         }
         Ok(())
     }
@@ -185,9 +185,9 @@ impl Queues {
     /// Refused, or the controller cannot be reached for about a minute.
     pub async fn commit_drafted(&self, caller: &Caller, command: &TopologyCommand) -> Result<(), TopologyFailure> {
         for attempt in 1.. {
-            match self.commit_topology(caller, command.clone()).await {
+            match self.commit(caller, command.clone()).await {
                 Ok(_version) => break,
-                Err(TopologyFailure::Unavailable(_)) if attempt < ATTEMPTS && !self.is_stopping() => {}
+                Err(TopologyFailure::Unavailable(_)) if attempt < ATTEMPTS && !self.cluster.is_stopping() => {}
                 Err(failure) => return Err(failure),
             }
         }
@@ -197,16 +197,16 @@ impl Queues {
             other => other.new_queue().map(|new| &new.name),
         };
         if let Some(queue) = name.and_then(|name| self.queue(&command.vhost, name)) {
-            await_first_leader(self, queue.partition_group).await;
+            await_first_leader(&self.cluster, queue.partition_group).await;
         }
         Ok(())
     }
 }
 
 /// Waits a limited time for a new partition to elect a leader.
-pub async fn await_first_leader(queues: &Queues, group: GroupId) {
+pub async fn await_first_leader(base: &Base, group: GroupId) {
     let deadline = Instant::now() + LED_WITHIN;
-    while queues.leader(group).node.is_none() && Instant::now() < deadline {
+    while base.leader(group).node.is_none() && Instant::now() < deadline {
         sleep(LEADER_CHECK).await;
     }
 }

@@ -10,34 +10,33 @@ use model::controller::topology::{Queue, TopologyChange};
 use node_cluster::access::{Caller, Permit};
 use tokio::time::sleep;
 
-use crate::queues::Queues;
+use crate::queues::QueueTopology;
 
 /// How often exclusive queues are checked for an owner that has ended.
 const OWNER_CHECK: Duration = Duration::from_secs(1);
 /// How many queues of disconnected clients are deleted concurrently.
 const DELETIONS_MAX: usize = 64;
 
-impl Queues {
+impl QueueTopology {
     /// Runs until the node stops.
-    pub async fn keep_owners(self) {
+    pub async fn delete_orphans(self) {
         let mut checked_version = None;
         loop {
-            let earlier = self.image();
+            let earlier = self.cluster.image();
             sleep(OWNER_CHECK).await;
-            let image = self.image();
+            let image = self.cluster.image();
             // A leader that is cut off, or has just stood still, hears nobody.
-            let has_quorum = self.router.controller().is_some_and(|controller| controller.status_now().leads());
-            let leads = has_quorum && self.router.tick().is_none();
+            let has_quorum = self.cluster.router.controller().is_some_and(|controller| controller.status_now().leads());
+            let leads = has_quorum && self.cluster.router.tick().is_none();
             // This node's own queues need one check per image; other nodes can die without a new image.
             if checked_version == Some(image.version) && !leads {
                 continue;
             }
             checked_version = Some(image.version);
-            let node = self.node_id();
+            let node = self.cluster.node_id();
             let but = Some(self.owner(0).boot);
             for vhost in self.orphaned(&image) {
-                let dropped =
-                    self.change_topology(&Caller::owner(), &vhost, TopologyChange::DropOwned { node, but }).await;
+                let dropped = self.change(&Caller::owner(), &vhost, TopologyChange::DropOwned { node, but }).await;
                 match dropped {
                     Ok(()) => {
                         tracing::info!(node = node.0, vhost, "deleted the exclusive queues of closed connections")
@@ -55,7 +54,7 @@ impl Queues {
             }
 
             if leads {
-                delete_all(&self, &disconnected(&self, &earlier)).await;
+                self.delete_all(&self.disconnected(&earlier)).await;
             }
         }
     }
@@ -71,47 +70,48 @@ impl Queues {
         }
         orphaned
     }
-}
 
-/// The exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections. The library's
-/// in-process connections stay open, but declare no exclusive queues.
-///
-/// `earlier` must be older than the nodes' last heartbeats. It then lacks any queue that a client has declared after
-/// its node has recovered.
-fn disconnected(queues: &Queues, earlier: &Image) -> Vec<Arc<Queue>> {
-    let has_disconnected = |node: NodeId| {
-        queues.router.is_gone(node) || (queues.is_alive(node) && queues.verdicts().of(node).disconnects_clients)
-    };
-    let mut found = Vec::new();
-    for vhost in earlier.topology.vhosts.values() {
-        if vhost.owning_processes().any(|(node, _)| has_disconnected(node)) {
-            let is_orphaned =
-                |queue: &&Arc<Queue>| queue.spec.exclusive.is_some_and(|owner| has_disconnected(owner.node));
-            found.extend(vhost.queues.values().filter(is_orphaned).cloned());
-        }
-    }
-    found
-}
-
-/// Deletes each queue by its id. `DropOwned` could commit after the node has recovered, and delete its new queues.
-async fn delete_all(queues: &Queues, orphans: &[Arc<Queue>]) {
-    for chunk in orphans.chunks(DELETIONS_MAX) {
-        // A client may have declared a new queue on the same topic in the meantime.
-        let image = queues.image();
-        let mut deletions = Vec::new();
-        for queue in chunk {
-            if image.queue_of_topic(queue.topic).is_none_or(|now| now.spec.exclusive != queue.spec.exclusive) {
-                continue;
+    /// The exclusive queues whose nodes are dead, or are out of service and have closed all AMQP connections. The
+    /// library's in-process connections stay open, but declare no exclusive queues.
+    ///
+    /// `earlier` must be older than the nodes' last heartbeats. It then lacks any queue that a client has declared
+    /// after its node has recovered.
+    fn disconnected(&self, earlier: &Image) -> Vec<Arc<Queue>> {
+        let has_disconnected = |node: NodeId| {
+            self.cluster.router.is_gone(node)
+                || (self.cluster.is_alive(node) && self.cluster.verdicts().of(node).disconnects_clients)
+        };
+        let mut found = Vec::new();
+        for vhost in earlier.topology.vhosts.values() {
+            if vhost.owning_processes().any(|(node, _)| has_disconnected(node)) {
+                let is_orphaned =
+                    |queue: &&Arc<Queue>| queue.spec.exclusive.is_some_and(|owner| has_disconnected(owner.node));
+                found.extend(vhost.queues.values().filter(is_orphaned).cloned());
             }
-            let queue = Permit::node(queue.clone());
-            deletions.push(async move { queues.delete_this_queue(&queue).await });
         }
-        if let Some(error) = join_all(deletions).await.into_iter().find_map(Result::err) {
-            tracing::info!(%error, "failed to delete the exclusive queues of disconnected clients; retrying");
-            return;
-        }
+        found
     }
-    if !orphans.is_empty() {
-        tracing::info!(count = orphans.len(), "deleted the exclusive queues of disconnected clients");
+
+    /// Deletes each queue by its id. `DropOwned` could commit after the node has recovered, and delete its new queues.
+    async fn delete_all(&self, orphans: &[Arc<Queue>]) {
+        for chunk in orphans.chunks(DELETIONS_MAX) {
+            // A client may have declared a new queue on the same topic in the meantime.
+            let image = self.cluster.image();
+            let mut deletions = Vec::new();
+            for queue in chunk {
+                if image.queue_of_topic(queue.topic).is_none_or(|now| now.spec.exclusive != queue.spec.exclusive) {
+                    continue;
+                }
+                let queue = Permit::node(queue.clone());
+                deletions.push(async move { self.delete_this_queue(&queue).await });
+            }
+            if let Some(error) = join_all(deletions).await.into_iter().find_map(Result::err) {
+                tracing::info!(%error, "failed to delete the exclusive self of disconnected clients; retrying");
+                return;
+            }
+        }
+        if !orphans.is_empty() {
+            tracing::info!(count = orphans.len(), "deleted the exclusive self of disconnected clients");
+        }
     }
 }

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::values::{Values, read, shown};
 use super::{TopologyFailure, default_vhost};
-use crate::queues::{Queues, Rules};
+use crate::queues::{QueueTopology, Rules};
 
 /// A policy to create or replace.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -84,19 +84,19 @@ impl PolicyDeclaration {
     }
 }
 
-impl Queues {
+impl QueueTopology {
     /// All policies, by virtual host and name.
     pub fn policy_reports(&self) -> Vec<PolicyReport> {
-        let image = self.image();
+        let image = self.cluster.image();
         let mut reports = Vec::new();
         for (vhost, known) in image.topology.vhosts.iter().filter(|(_, known)| !known.policies.is_empty()) {
             let mut reached: BTreeMap<Arc<str>, BTreeMap<String, Vec<String>>> = BTreeMap::new();
             let mut spared: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
             for queue in known.queues.values() {
-                if let Some((name, _)) = self.policies.of_queue(&image.topology, queue) {
+                if let Some((name, _)) = self.cluster.policies.of_queue(&image.topology, queue) {
                     let by_kind = reached.entry(name).or_default();
                     by_kind.entry(queue.kind().key().to_owned()).or_default().push(queue.name.clone());
-                } else if let Some(name) = self.policies.sparing(&image.topology, queue) {
+                } else if let Some(name) = self.cluster.policies.sparing(&image.topology, queue) {
                     spared.entry(name).or_default().push(queue.name.clone());
                 }
             }
@@ -128,7 +128,7 @@ impl Queues {
     /// comes first.
     fn changes_if_set_again(&self, image: &Image, policy: &Arc<Policy>, queue: &Queue) -> bool {
         let applies = |other: &Policy| std::ptr::eq(other, &**policy) || other.takes(&queue.spec);
-        let first = || self.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
+        let first = || self.cluster.policies.find(&image.topology, &queue.vhost, &queue.name, applies);
         policy.changes_if_set_again(&queue.spec) && first().is_some_and(|(_, first)| Arc::ptr_eq(&first, policy))
     }
 
@@ -137,10 +137,10 @@ impl Queues {
         let policy = wanted.policy()?;
         let PolicyDeclaration { vhost, name, .. } = wanted;
         let spares_classic =
-            policy.definition.delivery_limit.is_some() && self.0.cluster.require(Level::V4).await.is_ok();
+            policy.definition.delivery_limit.is_some() && self.cluster.metadata().require(Level::V4).await.is_ok();
         let change = TopologyChange::SetPolicy { name, policy };
-        let change = if self.image().require(Level::V6).is_ok() { change.at_level6() } else { change };
-        self.change_topology(caller, &vhost, if spares_classic { change.at_level4() } else { change }).await
+        let change = if self.cluster.image().require(Level::V6).is_ok() { change.at_level6() } else { change };
+        self.change(caller, &vhost, if spares_classic { change.at_level4() } else { change }).await
     }
 
     /// Deletes a policy.
@@ -148,17 +148,17 @@ impl Queues {
     /// # Errors
     /// Refused, or the controller cannot be reached.
     pub async fn drop_policy(&self, caller: &Caller, vhost: &str, name: &str) -> Result<(), TopologyFailure> {
-        self.change_topology(caller, vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
+        self.change(caller, vhost, TopologyChange::DropPolicy { name: name.to_owned() }).await
     }
 
     /// The effective arguments of a queue: its own merged with its policy's.
     pub fn rules(&self, queue: &Queue) -> Rules {
-        self.policies.rules(&self.image(), queue)
+        self.cluster.policies.rules(&self.cluster.image(), queue)
     }
 
     /// Whether any of these queues may deduplicate.
     pub fn may_heed_keys(&self, queues: &[Arc<Queue>]) -> bool {
-        let image = self.image.borrow();
+        let image = self.cluster.image.borrow();
         let by_policy = |queue: &Queue| {
             let mut policies = image.topology.vhost(&queue.vhost).into_iter().flat_map(|vhost| vhost.policies.values());
             policies.any(|policy| policy.definition.dedup_ms.is_some())

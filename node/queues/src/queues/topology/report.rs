@@ -5,15 +5,16 @@ use std::sync::Arc;
 use model::controller::topology::{Exchange, ExchangeSpec, LogKind, Queue, QueueSpec, TopologyError, Vhost};
 use model::exchange::{Binding, Destination};
 use node_base::rpc::tools::HotKey;
+use node_cluster::Cluster;
 use node_cluster::access::Caller;
+use node_delivery::Delivery;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::policies::definition;
 use super::values::{Values, read, shown};
-use super::{QueueKind, TopologyFailure, default_vhost};
-use crate::queues::entries::stream_config;
-use crate::queues::{QueueStats, Queues, Rules};
+use super::{QueueKind, QueueTopology, TopologyFailure, default_vhost};
+use crate::queues::{QueueHistory, QueueStats, Rules, stream_config};
 
 /// A virtual host.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -257,29 +258,42 @@ impl VhostReport {
     }
 }
 
-impl Queues {
+/// Lists and declares the topology in the form that the HTTP API uses.
+#[derive(Clone)]
+pub struct QueueReports {
+    cluster: Cluster,
+    delivery: Delivery,
+    topology: QueueTopology,
+    history: QueueHistory,
+}
+
+impl QueueReports {
+    pub(crate) fn new(cluster: Cluster, delivery: Delivery, topology: QueueTopology, history: QueueHistory) -> Self {
+        Self { cluster, delivery, topology, history }
+    }
+
     /// All virtual hosts, by name.
-    pub fn vhost_reports(&self) -> Vec<VhostReport> {
-        let image = self.image();
+    pub fn vhosts(&self) -> Vec<VhostReport> {
+        let image = self.cluster.image();
         let of = VhostReport::of;
         let vhosts = image.topology.vhosts.iter();
         vhosts.map(|(name, vhost)| of(name, vhost)).collect()
     }
 
     /// All queues, by name.
-    pub async fn queue_reports(&self) -> Vec<QueueReport> {
-        let all_stats = self.delivery().reports().all_queue_stats().await;
-        let image = self.image();
+    pub async fn queues(&self) -> Vec<QueueReport> {
+        let all_stats = self.delivery.reports().all_queue_stats().await;
+        let image = self.cluster.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let row = |queue: &Arc<Queue>| {
-            self.queue_row(queue, self.rules(queue), all_stats.get(&queue.partition_group).copied())
+            self.queue_row(queue, self.topology.rules(queue), all_stats.get(&queue.partition_group).copied())
         };
         queues.map(row).collect()
     }
 
     /// All queues but the exclusive ones, as they were declared.
     pub fn queue_declarations(&self) -> Vec<QueueDeclaration> {
-        let image = self.image();
+        let image = self.cluster.image();
         let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
         let declared = |queue: &Arc<Queue>| QueueDeclaration {
             vhost: queue.vhost.clone(),
@@ -292,15 +306,16 @@ impl Queues {
     }
 
     /// One queue.
-    pub async fn queue_report(&self, queue: &Queue) -> QueueReport {
-        let delivery = self.delivery();
+    pub async fn queue(&self, queue: &Queue) -> QueueReport {
+        let delivery = &self.delivery;
         let reports = delivery.reports();
         let ttl_ms = Box::pin(delivery.streams().ttl_of(queue));
         let (stats, history_bytes, hot_key, ttl_ms) =
-            tokio::join!(reports.queue_stats(queue), self.history_bytes(queue), reports.hot_key(queue), ttl_ms);
-        let config = self.image().subject_stream(queue).map(|stream| stream_config(&queue.name, stream));
+            tokio::join!(reports.queue_stats(queue), self.history.bytes(queue), reports.hot_key(queue), ttl_ms);
+        let config =
+            self.cluster.image().streams().subject_stream(queue).map(|stream| stream_config(&queue.name, stream));
         let details = QueueDetails { history_bytes: history_bytes.ok(), config, hot_key, ttl_ms };
-        QueueReport { details, ..self.queue_row(queue, self.rules(queue), stats) }
+        QueueReport { details, ..self.queue_row(queue, self.topology.rules(queue), stats) }
     }
 
     fn queue_row(&self, queue: &Queue, rules: Rules, stats: Option<QueueStats>) -> QueueReport {
@@ -311,9 +326,9 @@ impl Queues {
         QueueReport {
             vhost: queue.vhost.clone(),
             name: queue.name.clone(),
-            topic: self.image().topic_by_id(queue.topic).map(|topic| topic.name.clone()).unwrap_or_default(),
+            topic: self.cluster.image().topic_by_id(queue.topic).map(|topic| topic.name.clone()).unwrap_or_default(),
             group: queue.partition_group.0,
-            leader: self.leader(queue.partition_group).node.map(|node| node.0),
+            leader: self.cluster.leader(queue.partition_group).node.map(|node| node.0),
             durable: queue.spec.durable,
             exclusive: queue.spec.exclusive.is_some(),
             auto_delete: queue.spec.auto_delete,
@@ -328,23 +343,23 @@ impl Queues {
     }
 
     /// All exchanges but the default ones, by name.
-    pub fn exchange_reports(&self) -> Vec<ExchangeReport> {
-        let image = self.image();
+    pub fn exchanges(&self) -> Vec<ExchangeReport> {
+        let image = self.cluster.image();
         let of = |(vhost, exchange): (&str, &Exchange)| ExchangeReport::of(vhost, exchange);
         let vhosts = image.topology.vhosts.iter();
         vhosts.flat_map(|(name, vhost)| vhost.exchanges.values().map(move |one| (&**name, &**one))).map(of).collect()
     }
 
     /// All bindings but those of the default exchanges, by their exchange.
-    pub fn binding_reports(&self) -> Vec<BindingReport> {
-        let image = self.image();
+    pub fn bindings(&self) -> Vec<BindingReport> {
+        let image = self.cluster.image();
         let vhosts = image.topology.vhosts.iter();
         vhosts.flat_map(|(name, vhost)| vhost.bindings().map(move |one| BindingReport::of(name, one))).collect()
     }
 
     /// The bindings of one queue, in the same order.
-    pub fn binding_reports_of(&self, vhost: &str, queue: String) -> Vec<BindingReport> {
-        let image = self.image();
+    pub fn bindings_of(&self, vhost: &str, queue: String) -> Vec<BindingReport> {
+        let image = self.cluster.image();
         let Some(topology) = image.topology.vhost(vhost) else { return Vec::new() };
         let bindings = topology.bindings_to(&Destination::Queue(queue));
         bindings.map(|binding| BindingReport::of(vhost, Binding::clone(binding))).collect()
@@ -356,7 +371,7 @@ impl Queues {
         wanted: QueueDeclaration,
     ) -> Result<QueueReport, TopologyFailure> {
         let queue = self.declare_queue_of(caller, wanted).await?;
-        Ok(self.queue_report(&queue).await)
+        Ok(self.queue(&queue).await)
     }
 
     pub async fn declare_queue_of(
@@ -364,7 +379,7 @@ impl Queues {
         caller: &Caller,
         wanted: QueueDeclaration,
     ) -> Result<Arc<Queue>, TopologyFailure> {
-        self.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await
+        self.topology.declare_queue(caller, &wanted.vhost, &wanted.name, wanted.spec()?).await
     }
 
     pub async fn declare_wanted_exchange(
@@ -373,8 +388,8 @@ impl Queues {
         wanted: ExchangeDeclaration,
     ) -> Result<ExchangeReport, TopologyFailure> {
         let (spec, ExchangeDeclaration { vhost, name, .. }) = (wanted.spec()?, wanted);
-        self.declare_exchange(caller, &vhost, &name, spec).await?;
+        self.topology.declare_exchange(caller, &vhost, &name, spec).await?;
         let gone = || TopologyFailure::Unavailable("the exchange was deleted while it was being declared".to_owned());
-        self.exchange(&vhost, &name).map(|exchange| ExchangeReport::of(&vhost, &exchange)).ok_or_else(gone)
+        self.topology.exchange(&vhost, &name).map(|exchange| ExchangeReport::of(&vhost, &exchange)).ok_or_else(gone)
     }
 }

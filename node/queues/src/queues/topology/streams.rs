@@ -51,7 +51,7 @@ impl StreamDeclaration {
         let rules = match queue.kind() {
             LogKind::Topic | LogKind::Queue | LogKind::RabbitStream => return None,
             LogKind::RedisStream | LogKind::RedisStrings => None,
-            LogKind::JetStream | LogKind::Bucket => Some(SubjectStream::clone(image.subject_stream(queue)?)),
+            LogKind::JetStream | LogKind::Bucket => Some(SubjectStream::clone(image.streams().subject_stream(queue)?)),
         };
         Some(Self { vhost: queue.vhost.clone(), name: queue.name.clone(), rules })
     }
@@ -123,7 +123,7 @@ impl StreamDeclaration {
                 declared: self.kind(),
             });
         }
-        let Some((has, wants)) = image.subject_stream(known).zip(self.rules.as_ref()) else { return Ok(()) };
+        let Some((has, wants)) = image.streams().subject_stream(known).zip(self.rules.as_ref()) else { return Ok(()) };
         // A client may have allowed TTLs unasked since the export.
         let allows_ttl = has.limits.allows_ttl || wants.limits.allows_ttl;
         let limits = StreamLimits { version: has.limits.version, allows_ttl, ..wants.limits };

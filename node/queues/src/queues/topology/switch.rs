@@ -8,7 +8,7 @@ use node_cluster::{NotSet, outcome};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::queues::Queues;
+use crate::queues::QueueTopology;
 
 /// What an operator is told about a queue of the kind [`QueueKind::StreamInNameOnly`].
 pub const STREAM_IN_NAME_ONLY: &str = "a queue of type stream that is declared while streams are off is an ordinary \
@@ -48,27 +48,27 @@ impl QueueKind {
     }
 }
 
-impl Queues {
+impl QueueTopology {
     pub async fn switch_streams(&self, caller: &Caller, wanted: Streams) -> Result<(), NotSet> {
         let command = Command::SwitchStreams(Named(StreamSwitch { enabled: wanted.enabled }));
-        let reply = self.0.cluster.control(self.access().authorize(caller, Run, command)?).await?;
+        let reply = self.cluster.metadata().control(self.cluster.access().authorize(caller, Run, command)?).await?;
         for result in outcome::each(reply.outcome)? {
             result?;
         }
-        self.0.cluster.spread(reply.version).await;
+        self.cluster.metadata().spread(reply.version).await;
         Ok(())
     }
 
     /// Logs once in a while that a client may take this queue for a stream, if it is none.
     pub fn warn_unless_stream(&self, queue: &Queue) {
-        if queue.is_stream_in_name_only() && self.0.mistaken_streams.count("").is_some() {
+        if queue.is_stream_in_name_only() && self.mistaken_streams.count("").is_some() {
             tracing::warn!(vhost = queue.vhost, queue = queue.name, "{STREAM_IN_NAME_ONLY}");
         }
     }
 
     /// Logs once in a while that a consumer of an ordinary queue says where it starts, and so expects a stream.
     pub fn warn_of_offset(&self, queue: &Queue) {
-        if QueueKind::of(queue) == QueueKind::Queue && self.0.mistaken_streams.count("offset").is_some() {
+        if QueueKind::of(queue) == QueueKind::Queue && self.mistaken_streams.count("offset").is_some() {
             tracing::warn!(
                 vhost = queue.vhost,
                 queue = queue.name,

@@ -75,7 +75,8 @@ async fn a_full_target_holds_up_only_the_letters() {
     let scene = Scene::new().await;
     let arguments = Arguments { max_length: Some(1), overflow: Overflow::RejectPublish, ..Arguments::default() };
     let spec = QueueSpec { arguments, ..QueueSpec::default() };
-    let queue = scene.rooms.queues.declare_queue(&Caller::owner(), DEFAULT_VHOST, TARGET, spec).await.unwrap();
+    let queue =
+        scene.rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, TARGET, spec).await.unwrap();
     scene.enable_target().await;
     scene.configure(DEAD_LETTER_TOPIC, TARGET).await;
 

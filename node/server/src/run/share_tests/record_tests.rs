@@ -48,8 +48,8 @@ async fn removed_and_trimmed_records_are_not_delivered_and_keep_no_lock() {
     let scene = Scene::new().await;
     let (queues, owner) = (&scene.rooms.queues, Caller::owner());
     scene.configure("share.auto.offset.reset", "earliest").await;
-    queues.create_stream(&owner, "events").await.unwrap();
-    let stream = queues.stream("events").unwrap().unwrap();
+    queues.streams().create(&owner, "events").await.unwrap();
+    let stream = queues.streams().get("events").unwrap().unwrap();
     let events = PartitionRef { topic: stream.queue().topic, ..JOBS };
     let delivery = queues.delivery();
     let streams = delivery.streams();

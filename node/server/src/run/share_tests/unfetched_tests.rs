@@ -15,7 +15,7 @@ async fn add_partition(scene: &Scene) {
 }
 
 fn log_start(scene: &Scene, partition: PartitionRef) -> i64 {
-    scene.rooms.log.led(partition, None).unwrap().raft().partition(|machine| machine.log_start()).unwrap()
+    scene.rooms.log.led_partition(partition, None).unwrap().raft().partition(|machine| machine.log_start()).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,7 +50,7 @@ async fn the_first_fetch_protects_the_other_partitions_before_their_cursors_open
     sleep(Duration::from_secs(12)).await;
     let log = &scene.rooms.log;
     let image = log.image();
-    let second = log.led(SECOND, None).unwrap();
+    let second = log.led_partition(SECOND, None).unwrap();
     assert!(SharePins::ask(&log.router, &log.peers, &image).await.are_in_place(&image, &second));
 
     scene.started().await;

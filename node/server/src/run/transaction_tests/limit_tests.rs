@@ -74,7 +74,7 @@ async fn the_look_for_the_next_record_passes_only_a_short_aborted_tail() {
     let node = serving(SimDisk::new(1)).await;
     let rooms = Client::new(&node, true).await.rooms;
     write_and_abort(&rooms, 0, b"void").await.unwrap();
-    let local = rooms.log.led(partition(0), None).unwrap();
+    let local = rooms.log.led_partition(partition(0), None).unwrap();
     assert_eq!(rooms.log.timestamp_at(&local, 0).await, Ok(None));
 
     write_and_abort(&rooms, 1, &vec![0; 4 << 20]).await.unwrap();

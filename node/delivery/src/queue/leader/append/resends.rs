@@ -59,7 +59,7 @@ impl<'a> FirstCopies<'a> {
 pub(super) fn narrow_floor(log: &ServedLog, floor: i64, batch: &[u8]) -> i64 {
     let image = log.context.image();
     let topic = image.topic_by_id(log.queue.topic);
-    if topic.is_none_or(|topic| image.is_log_append_time(topic, Some(log.context.node_id()))) {
+    if topic.is_none_or(|topic| image.configs().is_log_append_time(topic, Some(log.context.node_id()))) {
         return floor;
     }
     log.machine(|machine| floor_by_timestamp(machine, batch)).ok().flatten().unwrap_or(floor).max(floor)

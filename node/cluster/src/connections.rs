@@ -1,0 +1,445 @@
+//! The client connections of this node: the limit across all protocols, and the register that operators see and close
+//! connections from. A connection is listed from its accept on, as long as its [`RegisteredConnection`] lives.
+//! The limits of users and virtual hosts count what is listed here.
+//! A request never takes the register's lock: a door calls in only for a login, a name or a new channel.
+mod channels;
+mod clients;
+mod user_metrics;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use model::GroupId;
+use model::controller::quotas::QuotaKey;
+use node_base::Base;
+use node_base::log_limit::LogLimit;
+use node_base::metrics::ListenerLabel;
+use node_base::rpc::channels::ChannelReport;
+use node_base::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport};
+use node_base::seams::{ByteMeter, Stream};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::Instant;
+
+use self::channels::ChannelList;
+use self::user_metrics::UserMetrics;
+use crate::OutageWatch;
+use crate::access::{Access, Caller, Throttle};
+
+pub use channels::ListedChannel;
+pub use clients::BlockedConnections;
+
+/// How often connections are checked for deleted virtual hosts.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A rate covers between one and two of these.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// A longer name of a client is cut.
+pub const CLIENT_NAME_BYTES_MAX: usize = 1_024;
+/// The client property that holds its name, in every protocol.
+const NAME: &str = "connection_name";
+
+struct Registry {
+    places: Arc<Semaphore>,
+    last: AtomicU64,
+    /// How many AMQP connections have finished their handshake.
+    amqp_opened: AtomicU64,
+    open: Mutex<BTreeMap<u64, Open>>,
+    refusals: LogLimit,
+}
+
+struct Open {
+    report: ClientReport,
+    channels: ChannelList,
+    has_published: bool,
+    waits_for_disk_quota: bool,
+    meter: Arc<ByteMeter>,
+    throttle: Throttle,
+    user_metrics: UserMetrics,
+    /// Rates count from the older sample to the present.
+    older: Sample,
+    newer: Sample,
+    close: oneshot::Sender<String>,
+}
+
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Instant,
+    bytes_in: u64,
+    bytes_out: u64,
+}
+
+impl Sample {
+    fn of(meter: &ByteMeter, at: Instant) -> Self {
+        Self { at, bytes_in: meter.read.load(Ordering::Relaxed), bytes_out: meter.written.load(Ordering::Relaxed) }
+    }
+
+    fn traffic_since(self, earlier: Self, throttled: Duration) -> ClientTraffic {
+        // The first bytes of a new connection would make a huge rate.
+        let seconds = (self.at - earlier.at).as_secs_f64().max(1.0);
+        let rate = |bytes: u64| (bytes as f64 / seconds).ceil() as u64;
+        ClientTraffic {
+            bytes_in: self.bytes_in,
+            bytes_out: self.bytes_out,
+            rate_in: rate(self.bytes_in - earlier.bytes_in),
+            rate_out: rate(self.bytes_out - earlier.bytes_out),
+            throttled_ms: throttled.as_millis() as u64,
+        }
+    }
+}
+
+impl Open {
+    fn connection(&self) -> ConnectionReport {
+        ConnectionReport { channels: self.channels.count(), ..self.report.connection.clone() }
+    }
+}
+
+/// A limit of a user or a virtual host that allows no more on this node, in RabbitMQ's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LimitReached {
+    #[error("connection refused for user '{user}': user connection limit ({limit}) is reached")]
+    UserConnections { user: String, limit: u64 },
+    #[error("access to vhost '{vhost}' refused for user '{user}': connection limit ({limit}) is reached")]
+    VhostConnections { vhost: String, user: String, limit: u64 },
+    #[error("number of channels opened for user '{user}' has reached the maximum allowed user limit of ({limit})")]
+    Channels { user: String, limit: u64 },
+}
+
+/// A connection in the register.
+pub struct RegisteredConnection {
+    connections: Connections,
+    number: u64,
+    throttle: Throttle,
+    outage: OutageWatch,
+}
+
+impl RegisteredConnection {
+    /// Unique on this node since its start, and above 0.
+    pub fn id(&self) -> u64 {
+        self.number
+    }
+
+    /// Follows the connection's login and name.
+    pub fn throttle(&self) -> &Throttle {
+        &self.throttle
+    }
+
+    pub fn outage(&self) -> &OutageWatch {
+        &self.outage
+    }
+
+    /// `None` once the node has closed the connection.
+    fn with<T>(&self, work: impl FnOnce(&mut Open) -> T) -> Option<T> {
+        self.connections.registry.open.lock().get_mut(&self.number).map(work)
+    }
+
+    /// Records whom the connection serves, and takes a place among the connections of that user and of `vhost`, which
+    /// is empty in a protocol that has none.
+    ///
+    /// # Errors
+    /// No place is left; the connection stays what it was.
+    pub fn note_login(&self, caller: &Caller, vhost: &str) -> Result<(), LimitReached> {
+        let user = caller.principal.name();
+        let quotas = self.connections.base.image().quotas().clone();
+        // A client that has yet to log in must get the chance.
+        let is_limited = caller.principal.quota_user().is_some() && self.connections.access.admits(caller).is_ok();
+        let mut all = self.connections.registry.open.lock();
+        if is_limited {
+            let is_full = |limit: u64, is_alike: &dyn Fn(&ConnectionReport) -> bool| {
+                let has_place = all.get(&self.number).is_some_and(|open| is_alike(&open.report.connection));
+                !has_place && all.values().filter(|open| is_alike(&open.report.connection)).count() as u64 >= limit
+            };
+            if let Some(limit) = quotas.vhost_limit(vhost, QuotaKey::MaxConnections)
+                && is_full(limit, &|other| other.vhost == vhost)
+            {
+                return Err(self.refuse(
+                    user,
+                    LimitReached::VhostConnections { vhost: vhost.to_owned(), user: user.to_owned(), limit },
+                ));
+            }
+            if let Some(limit) = quotas.user_limit(user, QuotaKey::MaxConnections)
+                && is_full(limit, &|other| other.user == user)
+            {
+                return Err(self.refuse(user, LimitReached::UserConnections { user: user.to_owned(), limit }));
+            }
+        }
+
+        if let Some(open) = all.get_mut(&self.number) {
+            open.user_metrics.set_user(self.connections.base.metrics().traffic.users.of(user));
+            let connection = &mut open.report.connection;
+            connection.user = user.to_owned();
+            connection.vhost = vhost.to_owned();
+            if caller.is_encrypted() {
+                connection.client.insert("tls".to_owned(), "yes".to_owned());
+            }
+            if open.report.is_open_amqp() {
+                self.connections.registry.amqp_opened.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        self.throttle.set_user(caller.principal.quota_user());
+        caller.throttle.get_or_init(|| self.throttle.clone());
+        Ok(())
+    }
+
+    /// Records the client properties of AMQP, which may hold a name.
+    pub fn set_properties(&self, properties: BTreeMap<String, String>) {
+        self.with(|open| open.report.connection.client.extend(properties));
+        self.throttle.set_client_id(&self.name().unwrap_or_default());
+    }
+
+    /// The name that the client has given itself.
+    pub fn name(&self) -> Option<String> {
+        self.with(|open| open.report.connection.client.get(NAME).cloned()).flatten()
+    }
+
+    /// An empty name removes the name.
+    pub fn set_name(&self, name: &str) {
+        let name = &name[..name.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
+        self.throttle.set_client_id(name);
+        self.with(|open| match name {
+            "" => open.report.connection.client.remove(NAME),
+            name => open.report.connection.client.insert(NAME.to_owned(), name.to_owned()),
+        });
+    }
+
+    /// Lists a channel of the connection. It counts among its user's channels as long as the result lives.
+    ///
+    /// # Errors
+    /// The user has as many channels as it may.
+    pub fn list_channel(&self, caller: &Caller, number: u16) -> Result<ListedChannel, LimitReached> {
+        let quotas = self.connections.base.image().quotas().clone();
+        let mut all = self.connections.registry.open.lock();
+        if let Some(user) = caller.principal.quota_user()
+            && let Some(limit) = quotas.user_limit(user, QuotaKey::MaxChannels)
+        {
+            let of_user = all.values().filter(|open| open.report.connection.user == user);
+            if of_user.map(|open| open.channels.count() as u64).sum::<u64>() >= limit {
+                return Err(self.refuse(user, LimitReached::Channels { user: user.to_owned(), limit }));
+            }
+        }
+        Ok(all.get_mut(&self.number).map(|open| open.channels.add(number)).unwrap_or_default())
+    }
+
+    /// Logs a refusal, which Kafka's protocol cannot even tell its client.
+    fn refuse(&self, user: &str, reason: LimitReached) -> LimitReached {
+        if let Some(refused) = self.connections.registry.refusals.count(user) {
+            tracing::warn!(refused, %reason, "a client has exceeded its quota");
+        }
+        reason
+    }
+
+    /// Records the connection's first publish, from which on a disk alarm blocks it.
+    pub fn note_publish(&self) {
+        self.with(|open| open.has_published = true);
+    }
+
+    /// Records whether a disk quota blocks the connection.
+    pub fn set_waits_for_disk_quota(&self, waits: bool) {
+        self.with(|open| open.waits_for_disk_quota = waits);
+    }
+
+    /// Waits until the node closes the connection, and returns the reason. From this call on the door ends the
+    /// connection itself; without the call the listener drops it. Call it once.
+    pub fn closed(&self) -> impl Future<Output = String> + use<> {
+        let (close, closed) = oneshot::channel();
+        self.with(|open| open.close = close);
+        async move { closed.await.unwrap_or_default() }
+    }
+}
+
+impl Drop for RegisteredConnection {
+    fn drop(&mut self) {
+        self.connections.registry.open.lock().remove(&self.number);
+    }
+}
+
+impl Registry {
+    fn new(max: usize) -> Self {
+        let places = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
+        Self {
+            places,
+            last: AtomicU64::default(),
+            amqp_opened: AtomicU64::default(),
+            open: Mutex::default(),
+            refusals: LogLimit::default(),
+        }
+    }
+}
+
+/// The client connections of this node, and the lists of those of all nodes.
+#[derive(Clone)]
+pub struct Connections {
+    base: Arc<Base>,
+    access: Access,
+    registry: Arc<Registry>,
+}
+
+impl Connections {
+    pub(crate) fn new(base: Arc<Base>, access: Access) -> Self {
+        Self { registry: Arc::new(Registry::new(base.config.limits.connections_max)), base, access }
+    }
+
+    /// How many AMQP connections this node has had, and how many are open.
+    pub fn amqp_counts(&self) -> (u64, u64) {
+        let all = self.registry.open.lock();
+        let open = all.values().filter(|open| open.report.is_open_amqp()).count();
+        (self.registry.amqp_opened.load(Ordering::Relaxed), open as u64)
+    }
+
+    /// A permit for one more client connection; `None` at `limits.connections_max`.
+    pub fn take_slot(&self) -> Option<OwnedSemaphorePermit> {
+        self.registry.places.clone().try_acquire_owned().ok()
+    }
+
+    /// Lists a new connection, and counts its bytes. The receiver gets the reason for closing it, unless its door has
+    /// called [`RegisteredConnection::closed`].
+    pub fn register(
+        &self,
+        door: ListenerLabel,
+        stream: &mut Stream,
+    ) -> (RegisteredConnection, oneshot::Receiver<String>) {
+        let peer = stream.peer_addr();
+        let local = stream.local_addr();
+        let connection = ConnectionReport {
+            name: format!("{peer} -> {local}"),
+            node: self.base.node_id(),
+            user: String::new(),
+            vhost: String::new(),
+            peer_host: peer.ip().to_canonical().to_string(),
+            peer_port: peer.port(),
+            host: local.ip().to_canonical().to_string(),
+            port: local.port(),
+            connected_ms: self.base.clock().wall_ms(),
+            client: BTreeMap::new(),
+            channels: 0,
+        };
+        let report = ClientReport { connection, protocol: door.listener.to_owned(), traffic: None };
+
+        let meter = stream.meter();
+        let first = Sample::of(&meter, Instant::now());
+        let (close, closed) = oneshot::channel();
+        let channels = ChannelList::default();
+        let throttle = Throttle::new(self.access.meters().clone());
+        let open = Open {
+            report,
+            channels,
+            has_published: false,
+            waits_for_disk_quota: false,
+            user_metrics: UserMetrics::new(meter.clone(), throttle.clone()),
+            meter,
+            throttle: throttle.clone(),
+            older: first,
+            newer: first,
+            close,
+        };
+
+        let number = self.registry.last.fetch_add(1, Ordering::Relaxed) + 1;
+        self.registry.open.lock().insert(number, open);
+        let outage = OutageWatch::new(self.base.verdicts().watch(), stream.is_in_process());
+        (RegisteredConnection { connections: self.clone(), number, throttle, outage }, closed)
+    }
+
+    /// Moves the start of the rates forward, and updates the users' metrics. Call it about once a second.
+    pub fn sample(&self) {
+        let now = Instant::now();
+        for open in self.registry.open.lock().values_mut() {
+            open.user_metrics.add_new();
+            if now - open.newer.at >= SAMPLE_INTERVAL {
+                open.older = std::mem::replace(&mut open.newer, Sample::of(&open.meter, now));
+            }
+        }
+    }
+
+    /// The connections of this node, of all protocols.
+    #[doc(hidden)]
+    pub fn clients_here(&self) -> Vec<ClientReport> {
+        let now = Instant::now();
+        let report = |open: &Open| ClientReport {
+            connection: open.connection(),
+            protocol: open.report.protocol.clone(),
+            traffic: Some(Sample::of(&open.meter, now).traffic_since(open.older, open.throttle.throttled())),
+        };
+        self.registry.open.lock().values().map(report).collect()
+    }
+
+    /// The AMQP connections of this node.
+    #[doc(hidden)]
+    pub fn connections_here(&self) -> Vec<ConnectionReport> {
+        let open = self.registry.open.lock();
+        open.values().filter(|open| open.report.is_open_amqp()).map(Open::connection).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn publishers_here(&self) -> Vec<String> {
+        let is_alarm = !self.base.disk_alarms().is_empty();
+        let open = self.registry.open.lock();
+        let blocked = open.values().filter(|open| open.waits_for_disk_quota || (is_alarm && open.has_published));
+        blocked.map(|open| open.report.connection.name.clone()).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn channels_here(&self, queue: Option<GroupId>) -> Vec<(ConnectionReport, Vec<ChannelReport>)> {
+        let mut by_connection = Vec::new();
+        for open in self.registry.open.lock().values() {
+            let channels = open.channels.reports(queue);
+            if !channels.is_empty() {
+                by_connection.push((open.report.connection.clone(), channels));
+            }
+        }
+        by_connection
+    }
+
+    /// Closes the AMQP connections to deleted virtual hosts. Never returns.
+    pub async fn close_for_deleted_vhosts(&self) {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let image = self.base.image();
+            let is_lost = |_: &u64, open: &mut Open| {
+                open.report.is_open_amqp() && image.topology.vhost(&open.report.connection.vhost).is_none()
+            };
+            for (_, Open { report, close, .. }) in self.registry.open.lock().extract_if(.., is_lost) {
+                let _gone = close.send(format!("vhost '{}' is deleted", report.connection.vhost));
+            }
+        }
+    }
+
+    /// Closes the named connection if this node has it, and it is within `scope`.
+    #[doc(hidden)]
+    pub fn close_connection_here(&self, scope: ClientScope, name: &str, why: &str) -> bool {
+        let is_named = |_: &u64, open: &mut Open| open.report.connection.name == name && scope.has(&open.report);
+        let found = self.registry.open.lock().extract_if(.., is_named).next();
+        found.is_some_and(|(_, open)| open.close.send(why.to_owned()).is_ok())
+    }
+}
+
+/// The connections that a list or a command covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientScope {
+    /// AMQP connections past their handshake.
+    Amqp,
+    All,
+}
+
+impl ClientScope {
+    pub(super) fn has(self, client: &ClientReport) -> bool {
+        self == Self::All || client.is_open_amqp()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_counts_from_the_earlier_sample_and_over_a_second_at_least() {
+        let earlier = Sample { at: Instant::now(), bytes_in: 1_000, bytes_out: 50 };
+        for (after_ms, rate_in) in [(5_000, 100), (0, 500)] {
+            let now = Sample { at: earlier.at + Duration::from_millis(after_ms), bytes_in: 1_500, bytes_out: 50 };
+            assert_eq!(
+                now.traffic_since(earlier, Duration::from_secs(2)),
+                ClientTraffic { bytes_in: 1_500, bytes_out: 50, rate_in, rate_out: 0, throttled_ms: 2_000 }
+            );
+        }
+    }
+}

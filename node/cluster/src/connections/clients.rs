@@ -1,0 +1,91 @@
+//! The client connections of all nodes: gathered from their registers, and closed through any node.
+//! Invariant: a list says which nodes' connections it lacks.
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use model::NodeId;
+use node_base::Gathered;
+use node_base::rpc::clients::{ClientReport, ConnectionReport};
+use node_base::rpc::requests;
+
+use super::{ClientScope, Connections};
+use crate::ClusterAdmin;
+
+impl ClusterAdmin {
+    /// Closes the named AMQP connection on whichever node has it. Returns whether it existed.
+    pub async fn close_connection(&self, name: &str, why: &str) -> bool {
+        let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
+        self.ask_all(request).await.contains(&true)
+    }
+
+    /// Like [`Self::close_connection`], for a connection of any protocol.
+    pub async fn close_client(&self, name: &str) -> bool {
+        const WHY: &str = "closed by an operator";
+        let request = requests::CloseClient { name: name.to_owned(), why: WHY.to_owned() };
+        self.ask_all(request).await.contains(&true)
+    }
+}
+
+pub struct BlockedConnections {
+    pub names: BTreeSet<String>,
+    /// A disk alarm is active, so any other connection is blocked as soon as it publishes.
+    pub is_alarm: bool,
+}
+
+impl Connections {
+    /// The connections of all nodes, by name.
+    pub async fn gather_clients(&self, scope: ClientScope) -> Gathered<ClientReport> {
+        let nodes: Vec<NodeId> =
+            self.base.image().nodes.keys().copied().filter(|node| self.base.is_alive(*node)).collect();
+        let answers = join_all(nodes.iter().map(|node| self.base.ask(*node, requests::Clients {}))).await;
+
+        let mut rows: Vec<ClientReport> = Vec::new();
+        let mut answered = BTreeSet::new();
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            let Ok(clients) = answer else { continue };
+            rows.extend(clients);
+            answered.insert(node);
+        }
+        let lacks = self.missing_nodes_warning(|node| answered.contains(&node));
+
+        rows.retain(|client| scope.has(client));
+        rows.sort_by(|one, other| one.connection.name.cmp(&other.connection.name));
+        Gathered { rows, lacks }
+    }
+
+    /// The AMQP connections of all nodes that answer, by name.
+    pub async fn list_amqp(&self) -> Vec<ConnectionReport> {
+        self.gather_amqp().await.rows
+    }
+
+    /// Like [`Self::list_amqp`], and names the nodes that do not answer.
+    pub async fn gather_amqp(&self) -> Gathered<ConnectionReport> {
+        let by_node = self.base.ask_each(requests::Connections {}).await;
+        let lacks = self.missing_nodes_warning(|node| by_node.contains_key(&node));
+
+        let mut rows: Vec<ConnectionReport> = by_node.into_values().flatten().collect();
+        rows.sort_by(|one, other| one.name.cmp(&other.name));
+        Gathered { rows, lacks }
+    }
+
+    /// The AMQP connections that a disk alarm or a disk quota blocks; `None` if neither is in effect.
+    pub async fn blocked(&self) -> Option<BlockedConnections> {
+        let is_alarm = !self.base.disk_alarms().is_empty();
+        if !is_alarm && !self.base.disk_quotas().is_any_reached() {
+            return None;
+        }
+        let names = self.base.ask_all(requests::Publishers {}).await.into_iter().flatten().collect();
+        Some(BlockedConnections { names, is_alarm })
+    }
+
+    /// Says whose clients are missing from a list, unless all nodes have answered.
+    pub fn missing_nodes_warning(&self, has_answered: impl Fn(NodeId) -> bool) -> Option<String> {
+        let image = self.base.image();
+        let silent: Vec<_> = image.nodes.keys().filter(|node| !has_answered(**node)).map(NodeId::to_string).collect();
+        match &silent[..] {
+            [] => None,
+            [node] => Some(format!("node {node} did not respond, so its clients are not listed")),
+            nodes => Some(format!("nodes {} did not respond, so their clients are not listed", nodes.join(", "))),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Adds what one connection moves to the metrics of its user, in steps, so that no request touches those.
+//! Invariant: each byte and each wait is added once; the last step is the connection's end.
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use node_base::metrics::UserCounters;
+use node_base::seams::ByteMeter;
+
+use crate::access::Throttle;
+
+pub(super) struct UserMetrics {
+    meter: Arc<ByteMeter>,
+    throttle: Throttle,
+    /// `None` until the first login, whose user also gets what came before it.
+    user: Option<UserCounters>,
+    added: Totals,
+}
+
+#[derive(Default)]
+struct Totals {
+    received: u64,
+    sent: u64,
+    throttled: Duration,
+}
+
+impl UserMetrics {
+    pub(super) fn new(meter: Arc<ByteMeter>, throttle: Throttle) -> Self {
+        Self { meter, throttle, user: None, added: Totals::default() }
+    }
+
+    pub(super) fn set_user(&mut self, user: UserCounters) {
+        self.add_new();
+        self.user = Some(user);
+    }
+
+    pub(super) fn add_new(&mut self) {
+        let Some(user) = &self.user else { return };
+        let now = Totals {
+            received: self.meter.read.load(Ordering::Relaxed),
+            sent: self.meter.written.load(Ordering::Relaxed),
+            throttled: self.throttle.throttled(),
+        };
+        user.received_bytes.inc_by(now.received - self.added.received);
+        user.sent_bytes.inc_by(now.sent - self.added.sent);
+        user.throttled_seconds.inc_by(now.throttled.saturating_sub(self.added.throttled).as_secs_f64());
+        self.added = now;
+    }
+}
+
+impl Drop for UserMetrics {
+    fn drop(&mut self) {
+        self.add_new();
+    }
+}

@@ -1,0 +1,164 @@
+//! Measures whether replicas have a backlog, before a node stops or a leadership moves.
+//!
+//! The in-sync replicas cannot answer that question: they may lag for `raft.replica_lag_max`, and are updated only
+//! periodically. The distance to the leader cannot either, because every follower is behind under load. Instead, a
+//! replica must reach within a short time the commit index that its leader had when the measurement began.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::balance::Piece;
+use model::planted::{self, Bug};
+use model::{GroupId, NodeId};
+use node_base::rpc::questions::Quorum;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long the replicas that remain after a stop may take to reach the commit index.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for the target of a leadership transfer.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit of a whole measurement, in case leaders do not respond.
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REQUESTS_IN_FLIGHT: usize = 512;
+
+/// For each node, the nodes to which its link is cut.
+pub(crate) type CutLinks = BTreeMap<NodeId, Vec<NodeId>>;
+
+/// The largest subset of `nodes` that one of them could lead. Followers need no links to each other.
+pub(crate) fn connected(nodes: &BTreeSet<NodeId>, cuts: &CutLinks) -> BTreeSet<NodeId> {
+    let reached_by = |leader: &NodeId| -> BTreeSet<NodeId> {
+        nodes.iter().copied().filter(|node| cuts.get(leader).is_none_or(|cut| !cut.contains(node))).collect()
+    };
+    nodes.iter().map(reached_by).max_by_key(BTreeSet::len).unwrap_or_default()
+}
+
+pub(crate) fn has_majority(piece: &Piece) -> bool {
+    piece.well.len() > piece.replicas.len() / 2
+}
+
+/// The measurement of one Raft group. It reduces `Piece::well` to the replicas that are known to have no backlog.
+pub(crate) struct Measurement<'a> {
+    group: GroupId,
+    piece: &'a mut Piece,
+    candidates: BTreeSet<NodeId>,
+    /// The commit index in the leader's first response.
+    goal: Option<u64>,
+}
+
+impl<'a> Measurement<'a> {
+    pub(crate) fn new(group: GroupId, piece: &'a mut Piece) -> Self {
+        let candidates = std::mem::take(&mut piece.well);
+        Self { group, piece, candidates, goal: None }
+    }
+
+    fn record(&mut self, quorum: &Quorum, cuts: &CutLinks) {
+        let goal = *self.goal.get_or_insert(quorum.committed);
+        let caught_up = quorum.members.iter().filter(|member| member.votes && member.matched >= Some(goal));
+        let nodes: BTreeSet<NodeId> =
+            caught_up.map(|member| member.node).filter(|node| self.candidates.contains(node)).collect();
+        self.piece.well = connected(&nodes, cuts);
+    }
+}
+
+/// Polls the leaders until a majority of each group has caught up, or the time is over.
+pub(crate) async fn measure<F, E>(mut pending: Vec<Measurement<'_>>, cuts: &CutLinks, ask: impl Fn(GroupId) -> F)
+where
+    F: Future<Output = Result<Quorum, E>>,
+{
+    let polling = async move {
+        let mut first_round_end = None;
+        loop {
+            for batch in pending.chunks_mut(REQUESTS_IN_FLIGHT) {
+                let requests: Vec<F> = batch.iter().map(|measurement| ask(measurement.group)).collect();
+                let responses = join_all(requests).await;
+                for (measurement, response) in batch.iter_mut().zip(responses) {
+                    if let Ok(quorum) = response {
+                        measurement.record(&quorum, cuts);
+                    }
+                }
+            }
+
+            pending.retain(|measurement| !has_majority(measurement.piece));
+            if pending.is_empty() || first_round_end.get_or_insert_with(Instant::now).elapsed() >= CATCH_UP_TIMEOUT {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _in_time_or_not = timeout(MEASUREMENT_TIMEOUT, polling).await;
+}
+
+/// Whether the voter on `node` is too far behind to take over from the leader `raft`, which accepts no writes during a
+/// transfer.
+pub(super) async fn delays_transfer(raft: &raft::Group, node: NodeId) -> bool {
+    let voter = raft.status_now().voters.into_iter().find(|voter| voter.node() == node && *voter != raft.replica());
+    let Some(voter) = voter.filter(|_| !planted::is(Bug::BacklogIgnored)) else { return false };
+
+    let goal = raft.mark().committed;
+    let began = Instant::now();
+    while raft.is_caught_up(voter) == Ok(false) && raft.metrics().matched.get(&voter).copied().flatten() < goal {
+        if began.elapsed() >= SUCCESSOR_TIMEOUT {
+            return true;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use model::PartitionIndex;
+    use node_base::rpc::questions::Member;
+
+    use super::*;
+
+    /// Whether nodes 1 and 3 are a majority without node 2.
+    async fn can_stop<F: Future<Output = Result<Quorum, ()>>>(ask: impl Fn(GroupId) -> F) -> bool {
+        let mut piece = Piece {
+            topic: "orders".to_owned(),
+            index: PartitionIndex(0),
+            bytes: 0,
+            replicas: [1, 2, 3].map(NodeId).into(),
+            well: [1, 3].map(NodeId).into(),
+            is_changing: false,
+        };
+        measure(vec![Measurement::new(GroupId(1), &mut piece)], &CutLinks::new(), ask).await;
+        has_majority(&piece)
+    }
+
+    /// The leader commits one entry per millisecond, and node 3 stays `lag` entries behind.
+    fn under_load(began: Instant, lag: u64) -> Quorum {
+        let committed = 100_000 + began.elapsed().as_millis() as u64;
+        let members = [(1, committed), (2, committed), (3, committed - lag)].map(|(node, matched)| Member {
+            node: NodeId(node),
+            votes: true,
+            matched: Some(matched),
+            heard_ms_ago: Some(0),
+            is_caught_up: false,
+        });
+        Quorum { leader: NodeId(1), term: 1, committed, members: members.into() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_prevents_a_stop_and_ordinary_lag_does_not() {
+        let began = Instant::now();
+        assert!(can_stop(|_| ready(Ok(under_load(began, 1_500)))).await);
+        assert!(!can_stop(|_| ready(Ok(under_load(began, 3_000)))).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_missing_or_silent_leader_prevents_a_stop() {
+        assert!(!can_stop(|_| ready(Err(()))).await);
+        assert!(!can_stop(|_| pending()).await);
+    }
+
+    #[test]
+    fn nodes_with_a_cut_link_count_together_only_if_a_third_can_lead_them() {
+        let cuts = CutLinks::from([(NodeId(1), vec![NodeId(2)]), (NodeId(2), vec![NodeId(1)])]);
+        assert_eq!(connected(&[1, 2].map(NodeId).into(), &cuts).len(), 1);
+        assert_eq!(connected(&[1, 2, 3].map(NodeId).into(), &cuts).len(), 3);
+    }
+}

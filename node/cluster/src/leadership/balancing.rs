@@ -1,0 +1,157 @@
+//! Moves leaderships automatically. A node that is drained, slow or cut off from another node transfers them to fitter
+//! nodes, and a preferred leader gets its partitions back (Kafka's `auto.leader.rebalance.enable`). At most `AT_ONCE`
+//! transfers run at a time, each of which pauses its partition for some milliseconds.
+use std::time::Duration;
+
+use futures::StreamExt;
+use model::controller::{Image, Partition};
+use model::planted::{self, Bug};
+use model::{GroupId, NodeId, ReplicaId};
+use node_base::rpc::requests::AwaitImage;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Leaders, TransferError};
+
+/// How often a node checks whether it should keep its leaderships.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Transfers at a time.
+const AT_ONCE: usize = 16;
+/// The time limit of one transfer. The target may have died, and the next attempt can choose another.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An undrain answers after this time at the latest; the periodic check hands over the rest.
+const GIVE_BACK: Duration = Duration::from_secs(15);
+
+/// How well a node can lead, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Fit,
+    Slow,
+    /// The node is drained or leaving, or another node cannot forward its clients' requests to it.
+    Unwanted,
+    /// The node is down or has failed.
+    Unable,
+}
+
+impl Leaders {
+    /// Keeps leaderships where they belong, for ever.
+    pub async fn run(self) {
+        let every = self.base.config.raft.leader_balance_check;
+        let mut balanced_at = Instant::now();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let image = self.base.image();
+            match self.fitness(&image, self.base.node_id()) {
+                Fitness::Slow | Fitness::Unwanted => {
+                    self.hand_over(self.successions(&image)).await;
+                    self.hand_over(self.controller_succession(&image)).await;
+                }
+                Fitness::Fit if !every.is_zero() && balanced_at.elapsed() >= every => {
+                    balanced_at = Instant::now();
+                    self.hand_over(self.preferences(&image)).await;
+                }
+                // A failed node cannot count on an orderly transfer, so `judge` makes it resign.
+                Fitness::Fit | Fitness::Unable => {}
+            }
+        }
+    }
+
+    /// Hands leaderships over to these nodes, as far as that succeeds.
+    pub(crate) async fn hand_over(&self, wanted: impl IntoIterator<Item = (GroupId, NodeId)>) {
+        let transfers = wanted.into_iter().map(async |(group, to)| {
+            let moved = timeout(TRANSFER_TIMEOUT, self.transfer_group_waiting(group, to, Instant::now())).await;
+            if let Err(unmoved) = moved.unwrap_or(Err(TransferError::NoneElected)) {
+                tracing::debug!(group = group.0, %unmoved, "cannot transfer leadership yet");
+            }
+        });
+        let transfers: Vec<_> = transfers.collect();
+        futures::stream::iter(transfers).buffer_unordered(AT_ONCE).collect::<()>().await;
+    }
+
+    /// The partitions led here, with their placements.
+    fn led_here<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a Partition> {
+        let leads = |group| self.base.router.local(group).is_some_and(|local| local.role().leads);
+        let partitions = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition);
+        partitions.filter(move |partition| leads(partition.group)).collect::<Vec<_>>().into_iter()
+    }
+
+    fn fitness(&self, image: &Image, node: NodeId) -> Fitness {
+        let verdict = self.base.verdicts().of(node);
+        // A link to a failed node does not count against the node at its other end.
+        let is_cut =
+            self.base.router.cut_from(node).into_iter().any(|other| !self.base.verdicts().of(other).has_failed());
+        if !self.base.is_alive(node) || verdict.has_failed() {
+            Fitness::Unable
+        } else if image.duty(node).is_some() || (is_cut && !planted::is(Bug::CutLinkIgnored)) {
+            Fitness::Unwanted
+        } else if verdict.fault.is_some() {
+            Fitness::Slow
+        } else {
+            Fitness::Fit
+        }
+    }
+
+    /// The fittest in-sync voter, if it is fitter than this node. The group id spreads the groups over equally fit
+    /// nodes.
+    fn successor(&self, image: &Image, group: GroupId, voters: impl Iterator<Item = ReplicaId>) -> Option<NodeId> {
+        let own = self.fitness(image, self.base.node_id());
+        let behind = self.replicas.behind(group);
+        let mut able: Vec<NodeId> = voters.map(ReplicaId::node).collect();
+        able.retain(|node| self.fitness(image, *node) < own && !behind.contains(node));
+        if own == Fitness::Slow
+            && let Some(fault) = self.base.verdicts().own().fault
+        {
+            able.retain(|node| self.base.verdicts().report(*node).is_some_and(|report| report.outperforms(fault)));
+        }
+
+        let first = (group.0 as usize).checked_rem(able.len())?;
+        able.rotate_left(first);
+        able.into_iter().min_by_key(|node| self.fitness(image, *node))
+    }
+
+    /// A successor for each partition led here.
+    fn successions(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
+        let succession = |partition: &Partition| {
+            Some((partition.group, self.successor(image, partition.group, partition.wanted())?))
+        };
+        self.led_here(image).filter_map(succession).collect()
+    }
+
+    fn controller_succession(&self, image: &Image) -> Option<(GroupId, NodeId)> {
+        let status = self.base.router.controller()?.status_now();
+        let successor = self.successor(image, GroupId::CONTROLLER, status.voters.into_iter())?;
+        status.is_leader.then_some((GroupId::CONTROLLER, successor))
+    }
+
+    /// The partitions led here whose preferred leader could take over.
+    fn preferences(&self, image: &Image) -> Vec<(GroupId, NodeId)> {
+        let preferred = |partition: &Partition| Some((partition.group, self.better_leader(image, partition)?));
+        self.led_here(image).filter_map(preferred).collect()
+    }
+
+    /// The preferred leader of a partition, if it could lead and another node does.
+    pub(crate) fn better_leader(&self, image: &Image, partition: &Partition) -> Option<NodeId> {
+        let node = partition.wanted().next()?.node();
+        let leader = self.base.router.leader(partition.group).node?;
+        let may_lead =
+            || self.fitness(image, node) == Fitness::Fit && !self.replicas.behind(partition.group).contains(&node);
+        (node != leader && may_lead()).then_some(node)
+    }
+
+    /// Hands `node` the partitions that prefer it, as far as that succeeds within `GIVE_BACK`.
+    pub(crate) async fn give_back(&self, node: NodeId) {
+        let image = self.base.image();
+        let mut wanted = Vec::new();
+        for (_, _, partition) in image.groups_of_node(node) {
+            if self.better_leader(&image, partition) == Some(node) {
+                wanted.push((partition.group, node));
+            }
+        }
+        let handing = async {
+            // Wait for the node's image: a node that still believes it is drained would pass the leaderships on.
+            if !wanted.is_empty() && self.base.ask(node, AwaitImage { version: image.version }).await.is_ok() {
+                self.hand_over(wanted).await;
+            }
+        };
+        let _in_time_or_not = timeout(GIVE_BACK, handing).await;
+    }
+}

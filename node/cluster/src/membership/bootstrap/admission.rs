@@ -1,0 +1,117 @@
+//! Decides whether an empty node may join: under a new node id, or in place of a node that has lost its data directory.
+//! Invariant: a replacement discards the node's replicas, so each of their groups needs a live majority without it.
+use model::controller::{self, Code, Command, Partition, Placing, Registration, Terms};
+use model::planted::{self, Bug};
+use model::{NodeId, ReplicaId};
+use node_base::peer::directory::Member;
+use node_base::peer::hello::Hello;
+
+use super::Error;
+use crate::Cluster;
+use crate::access::Permit;
+use crate::metadata::outcome;
+
+/// Why a node cannot join. Each text says what the operator can do.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("its peer address {address} belongs to node {owner}. Correct `advertise.peer` or `listeners.peer`")]
+    AddressInUse { address: String, owner: NodeId },
+    #[error("node {0} is running with a different data directory. Give this node a new node id")]
+    Duplicate(NodeId),
+    #[error(
+        "node {0} was running a moment ago with a different data directory. If this error persists, give this node a \
+         new node id"
+    )]
+    RecentlyHeard(NodeId),
+    #[error(
+        "without the node's data directory, partition {index} of topic '{topic}' has no majority of live replicas. \
+         Start this node with its original data directory, or start the other nodes that are down. If the data is lost \
+         for good, see `flotilla cluster recover`"
+    )]
+    NoMajority { topic: String, index: i32 },
+    #[error("{0}. If this error persists, start the node with its original data directory, or give it a new node id")]
+    Controller(controller::Error),
+}
+
+/// Registers the node that `joiner` describes, or returns the reason against it.
+///
+/// # Errors
+/// The controller cannot be reached.
+pub(super) async fn register(
+    cluster: &Cluster,
+    joiner: &Member,
+    registration: Registration,
+) -> Result<Result<(), Rejection>, Error> {
+    if let Some(owner) = address_owner(cluster, joiner).await {
+        return Ok(Err(Rejection::AddressInUse { address: joiner.address.clone(), owner }));
+    }
+    match run(cluster, Command::RegisterNode(registration.clone())).await? {
+        // Only an empty directory asks to join, so the node has lost its previous data.
+        Err(refusal) if refusal.code == Code::DuplicateRegistration => {}
+        result => return Ok(result.map_err(Rejection::Controller)),
+    }
+
+    if let Err(rejection) = check_replacement(cluster, joiner.node).await {
+        return Ok(Err(rejection));
+    }
+    let replace = Command::Place { terms: Terms::default(), what: Placing::ReplaceStore(registration) };
+    Ok(run(cluster, replace).await?.map_err(Rejection::Controller))
+}
+
+async fn run(cluster: &Cluster, command: Command) -> Result<Result<(), controller::Error>, Error> {
+    Ok(outcome::node(cluster.metadata().control(Permit::node(command)).await?.outcome)?.map(drop))
+}
+
+/// The other live node that the joiner's peer address leads to. An inquiry also recognizes an alias of its address.
+async fn address_owner(cluster: &Cluster, joiner: &Member) -> Option<NodeId> {
+    let members = cluster.peers.directory().members();
+    let listed = members.iter().find(|member| member.address == joiner.address && cluster.is_alive(member.node));
+    let owner = match listed {
+        Some(member) => member.node,
+        None => inquire(cluster, &joiner.address).await?.node,
+    };
+    (owner != joiner.node).then_some(owner)
+}
+
+async fn inquire(cluster: &Cluster, address: &str) -> Option<Hello> {
+    cluster.peers.connector().inquire(address).await.ok().map(|testimony| testimony.hello)
+}
+
+async fn check_replacement(cluster: &Cluster, node: NodeId) -> Result<(), Rejection> {
+    let registered = cluster.image().nodes.get(&node).map(|registered| registered.store);
+    if let Some(address) = cluster.peers.directory().address(node)
+        && inquire(cluster, &address).await.is_some_and(|found| Some(found.store) == registered)
+        && !planted::is(Bug::CloneWins)
+    {
+        return Err(Rejection::Duplicate(node));
+    }
+    if !cluster.has_gone(node) {
+        return Err(Rejection::RecentlyHeard(node));
+    }
+
+    // The controller needs no check, because it commits the replacement without the node.
+    let image = cluster.image();
+    let mut partitions = image.groups_of_node(node);
+    match partitions.find(|(_, _, partition)| !has_live_majority_without(cluster, partition, node)) {
+        Some((topic, index, _)) if !planted::is(Bug::EmptyNodeDestroysMajority) => {
+            Err(Rejection::NoMajority { topic: topic.name.clone(), index: index.0 })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// During a reassignment, the voters may be the original replicas, the target replicas, or both.
+fn has_live_majority_without(cluster: &Cluster, partition: &Partition, node: NodeId) -> bool {
+    let behind = cluster.replicas().behind(partition.group);
+    let is_live = |replica: &ReplicaId| {
+        let host = replica.node();
+        // A new replica becomes a voter only after it has caught up.
+        let is_in_sync = !behind.contains(&host) || partition.adding.contains(replica);
+        host != node && cluster.is_alive(host) && partition.replica_on(host) == Some(*replica) && is_in_sync
+    };
+    let has_majority = |voters: Vec<ReplicaId>| voters.iter().filter(|voter| is_live(voter)).count() > voters.len() / 2;
+
+    // Only a leader reports which replicas are out of sync or quarantined.
+    let has_leader = cluster.leader(partition.group).node.is_some();
+    has_leader && has_majority(partition.before().collect()) && has_majority(partition.wanted().collect())
+}

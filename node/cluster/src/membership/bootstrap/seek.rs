@@ -1,0 +1,292 @@
+//! The calling side of bootstrap: probes the seeds until this node belongs to a cluster.
+//! The founder with the lowest id decides, once all expected founders see exactly each other with empty folders.
+//! Any node may restart at any point, because a decision is on disk before it is announced.
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::NodeId;
+use node_base::Membership;
+use node_base::peer::directory::Member;
+use node_base::peer::hello::{Hello, Testimony};
+use node_base::peer::identity::PAUSE_TIMEOUT;
+use node_base::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joining, Seen};
+use tokio::time::{sleep, timeout};
+
+use super::{Bootstrap, Error, Roster};
+use crate::Cluster;
+
+/// Between two rounds of probes.
+const ROUND: Duration = Duration::from_millis(150);
+/// The delay after a refusal. Most refusals need an operator, but a node that lost its folder is accepted as soon as
+/// its previous process counts as gone.
+const REFUSED_ROUND: Duration = Duration::from_secs(1);
+/// How often the members are refreshed while the controller has no leader.
+const REFRESH: Duration = Duration::from_secs(1);
+
+impl Bootstrap {
+    /// Waits until this node belongs to a cluster, and returns its roster.
+    ///
+    /// # Errors
+    /// The store failed, or the configuration contradicts the folder.
+    pub async fn settle(self: &Arc<Self>) -> Result<Roster, Error> {
+        loop {
+            let decided = self.decided.notified();
+            if let Some(roster) = self.state.lock().roster.clone() {
+                self.membership.send_replace(Membership::Seeking("waiting for the controller".to_owned()));
+                return Ok(roster);
+            }
+            let round = match self.round().await {
+                // The deciding founder reached this node during the round.
+                Err(_) if self.state.lock().roster.is_some() => continue,
+                round => round?,
+            };
+            let pause = match round {
+                Membership::Refused(reason) => {
+                    if *self.membership.borrow() != Membership::Refused(reason.clone()) {
+                        tracing::error!(reason, "this node cannot join the cluster");
+                    }
+                    self.membership.send_replace(Membership::Refused(reason));
+                    REFUSED_ROUND
+                }
+                // The node has a cluster, and is a member once its image is current.
+                Membership::Member => continue,
+                other => {
+                    self.membership.send_replace(other);
+                    ROUND
+                }
+            };
+            let _woken_or_not = timeout(pause, decided).await;
+        }
+    }
+
+    /// Probes the seeds once and acts on their answers.
+    async fn round(&self) -> Result<Membership, Error> {
+        let others = self.others();
+        if others.is_empty() && self.config.bootstrap_expect == 1 {
+            return self.found(vec![self.me()], self.directory().formats().storage).map(|()| Membership::Member);
+        }
+        let (answers, refusal) = self.probe(&others).await;
+        Ok(match (self.act_on_probes(answers).await?, refusal) {
+            (Membership::Seeking(reason), Some(refusal)) => Membership::Seeking(format!("{reason}; {refusal}")),
+            (membership, _) => membership,
+        })
+    }
+
+    /// Joins, founds or keeps waiting, depending on the answers of the seeds.
+    async fn act_on_probes(&self, answers: Vec<(String, Seen)>) -> Result<Membership, Error> {
+        if let Some((address, seen)) = answers.iter().find(|(_, seen)| seen.cluster.is_some()) {
+            return match seen.founding.as_ref().filter(|founding| self.is_founder(founding)) {
+                // The cluster is founded, but the deciding founder has not reached this node yet.
+                Some(founding) => self.take_part(founding).map(|()| Membership::Member),
+                None => self.join(address, seen).await,
+            };
+        }
+        let sees: BTreeMap<NodeId, Seen> = answers.into_iter().map(|(_, seen)| (seen.me.node, seen)).collect();
+        self.state.lock().sees = sees.clone();
+        let expect = self.config.bootstrap_expect;
+        if expect <= 1 {
+            return Ok(Membership::Seeking(
+                "looking for a cluster to join: no seed belongs to a cluster yet".to_owned(),
+            ));
+        }
+        self.gather(&sees, expect)
+    }
+
+    fn is_founder(&self, founding: &Founding) -> bool {
+        let me = self.me();
+        founding.founders.iter().any(|founder| founder.node == me.node && founder.store == me.store)
+    }
+
+    /// The seeds without this node itself.
+    fn others(&self) -> Vec<String> {
+        let me = self.me().address;
+        let bound = format!("{}:{}", self.config.listeners.peer.bind.ip(), self.ports.peer);
+        self.config.seeds.iter().filter(|seed| **seed != me && **seed != bound).cloned().collect()
+    }
+
+    /// Returns the answers, and the error of one seed that failed. A refusal is preferred to silence.
+    async fn probe(&self, addresses: &[String]) -> (Vec<(String, Seen)>, Option<String>) {
+        let asked = addresses.iter().map(|address| async move {
+            match self.peers.bootstrap(address, &BootstrapRequest::Probe).await {
+                Ok((hello, BootstrapResponse::Seen(mut seen), mine)) if hello.node != self.directory().node() => {
+                    self.state.lock().my_ip = Some(mine);
+                    self.tell_address();
+                    // The identity comes from the hello; the seed address is known to work.
+                    seen.me = Member { node: hello.node, store: hello.store, address: address.clone() };
+                    Ok(Some((address.clone(), seen)))
+                }
+                Ok(_itself) => Ok(None),
+                Err(error) => Err((address, error)),
+            }
+        });
+        let (answers, failures): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().partition(Result::is_ok);
+        let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+        let failure = failures.into_iter().filter_map(Result::err).min_by_key(|(_, error)| !is_refusal(error));
+        let why = failure.map(|(address, error)| match is_refusal(&error) {
+            true => format!("{address}: {error}"),
+            false => format!("cannot reach the peer port of seed {address}: {error}"),
+        });
+        (answers.into_iter().flatten().flatten().collect(), why)
+    }
+
+    /// Founds the cluster if this node is the founder with the lowest id and all founders see the same nodes.
+    fn gather(&self, sees: &BTreeMap<NodeId, Seen>, expect: u32) -> Result<Membership, Error> {
+        let me = self.me();
+        let mut founders: Vec<NodeId> = sees.keys().copied().chain([me.node]).collect();
+        founders.sort_unstable();
+        if founders.len() != expect as usize {
+            let ids: Vec<u32> = founders.iter().map(|node| node.0).collect();
+            return Ok(Membership::Seeking(format!(
+                "waiting to bootstrap the cluster: found {} of {expect} initial nodes: {ids:?}",
+                ids.len()
+            )));
+        }
+        if let Some((node, seen)) = sees.iter().find(|(_, seen)| seen.expect != expect) {
+            return Ok(Membership::Seeking(format!(
+                "bootstrap_expect is {expect} on this node, but {} on node {node}: set the same value on both",
+                seen.expect
+            )));
+        }
+        if let Some((node, _)) = sees.iter().find(|(_, seen)| seen.sees != founders) {
+            return Ok(Membership::Seeking(format!(
+                "node {node} has not yet discovered the same initial nodes through its seeds"
+            )));
+        }
+        if founders.first() != Some(&me.node) {
+            return Ok(Membership::Seeking(format!(
+                "found all {expect} initial nodes; waiting for the node with the lowest id to bootstrap the cluster"
+            )));
+        }
+        let members = sees.values().map(|seen| seen.me.clone()).chain([me]).collect();
+        let known = sees.values().map(|seen| seen.storage).chain([self.directory().formats().storage]);
+        self.found(members, known.min().unwrap_or_default()).map(|()| Membership::Member)
+    }
+
+    fn found(&self, mut founders: Vec<Member>, storage: i16) -> Result<(), Error> {
+        founders.sort_unstable_by_key(|founder| founder.node);
+        let cluster = self.config.cluster_id.clone().unwrap_or_else(|| crate::random_topic_id().to_string());
+        tracing::info!(cluster, founders = founders.len(), "bootstrapping a new cluster");
+        self.begin(&Founding { cluster, founders, storage })
+    }
+
+    /// Announces the founding until every other founder has it on disk. Only the deciding founder does this.
+    pub async fn tell_founders(self: Arc<Self>, roster: Roster) {
+        let me = self.directory().node();
+        if roster.founders.iter().map(|founder| founder.node).min() != Some(me) {
+            return;
+        }
+        let founding =
+            Founding { cluster: roster.cluster, founders: roster.founders, storage: self.directory().storage() };
+        let mut untold: Vec<Member> = founding.founders.iter().filter(|other| other.node != me).cloned().collect();
+        while !untold.is_empty() {
+            let mut left = Vec::new();
+            for founder in untold {
+                match self.peers.bootstrap(&founder.address, &BootstrapRequest::Found(founding.clone())).await {
+                    Ok((_, BootstrapResponse::Founded, _)) => {}
+                    Ok(_) => left.push(founder),
+                    Err(error) => {
+                        tracing::debug!(node = founder.node.0, %error, "cannot notify an initial node; retrying");
+                        left.push(founder);
+                    }
+                }
+            }
+            untold = left;
+            sleep(ROUND).await;
+        }
+    }
+
+    async fn join(&self, address: &str, seen: &Seen) -> Result<Membership, Error> {
+        let cluster = seen.cluster.clone().unwrap_or_default();
+        if let Some(configured) = self.config.cluster_id.as_ref().filter(|configured| **configured != cluster) {
+            let reason =
+                format!("this node is configured for cluster {configured}, but {address} belongs to cluster {cluster}");
+            return Ok(Membership::Refused(reason));
+        }
+        let registration = storage::codec::encode(&self.registration()).to_vec();
+        let joining = Joining { me: self.me(), registration };
+        match self.peers.bootstrap(address, &BootstrapRequest::Join(joining)).await {
+            Ok((_, BootstrapResponse::Joined(joined), _)) => {
+                tracing::info!(cluster = joined.cluster, "joined a cluster");
+                self.decide(Roster::joined(joined)).map(|()| Membership::Member)
+            }
+            Ok((_, BootstrapResponse::Never(reason), _)) => {
+                Ok(Membership::Refused(format!("cluster {cluster} rejected this node: {reason}")))
+            }
+            Ok((_, BootstrapResponse::Duplicate(reason), _)) => {
+                self.directory().condemn(reason.clone());
+                Ok(Membership::Refused(reason))
+            }
+            Ok(_) => Ok(Membership::Seeking(format!("{address} sent an unexpected response to the join request"))),
+            Err(error) => Ok(Membership::Seeking(format!("cannot join the cluster through {address}: {error}"))),
+        }
+    }
+
+    /// While the controller has no leader here, asks the other nodes who the members are now, and where. Their
+    /// addresses may have changed, or all voters that this node knows may have been replaced. A replica that a
+    /// recovery has frozen gets no metadata either, even if another node leads the controller.
+    pub async fn refresh_members(self: Arc<Self>) {
+        loop {
+            sleep(REFRESH).await;
+            let follows_leader =
+                |cluster: &Cluster| cluster.controller().is_some() && cluster.router.controller().is_some();
+            let has_leader = self.cluster.get().is_some_and(follows_leader);
+            if has_leader || self.state.lock().roster.is_none() {
+                continue;
+            }
+
+            let me = self.directory().node();
+            let members = self.directory().members().into_iter().filter(|member| member.node != me);
+            let seeds = self.others();
+            let addresses: BTreeSet<String> = members.map(|member| member.address).chain(seeds.clone()).collect();
+            let inquiries = join_all(addresses.iter().map(|address| self.peers.connector().inquire(address)));
+            let (probed, testimonies) = tokio::join!(self.probe(&seeds), inquiries);
+            let testimonies: Vec<Testimony> = testimonies.into_iter().flatten().collect();
+
+            let (ours, contested) = (self.directory().cluster(), contested_nodes(&testimonies));
+            for (_, seen) in probed.0 {
+                if seen.cluster == ours && !contested.contains(&seen.me.node) {
+                    self.directory().relocate(seen.me);
+                }
+            }
+            for Testimony { hello, starts, registry, .. } in testimonies {
+                self.directory().update_from(&hello, &starts, registry);
+            }
+        }
+    }
+}
+
+/// The nodes of which one process has answered while a third node hears another. The one that answered may be a clone.
+fn contested_nodes(testimonies: &[Testimony]) -> BTreeSet<NodeId> {
+    let is_contested = |hello: &&Hello| testimonies.iter().any(|other| other.has_heard_rival(hello, PAUSE_TIMEOUT));
+    testimonies.iter().map(|testimony| &testimony.hello).filter(is_contested).map(|hello| hello.node).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::StoreId;
+    use node_base::peer::directory::Directory;
+    use node_base::peer::hello::Lane;
+    use node_base::peer::identity::{Evidence, HeardProcess, HeardProcesses, Registry};
+
+    use super::*;
+
+    fn testimony(node: u32, boot: u64, heard: HeardProcesses) -> Testimony {
+        let hello = Directory::new(NodeId(node), StoreId(10), boot).hello(Lane::Inquiry);
+        Testimony { hello, starts: Vec::new(), evidence: Evidence::default(), registry: Registry::default(), heard }
+    }
+
+    #[test]
+    fn a_node_is_contested_only_while_a_third_node_hears_another_of_its_processes() {
+        let timeout_ms = u64::try_from(PAUSE_TIMEOUT.as_millis()).unwrap();
+        for (boot, silence_ms, is_contested) in [(7, timeout_ms - 1, true), (7, timeout_ms, false), (8, 0, false)] {
+            let heard = HeardProcesses::from([(NodeId(1), HeardProcess { boot, silence_ms })]);
+            let testimonies = [testimony(1, 8, HeardProcesses::new()), testimony(2, 1, heard)];
+
+            let expected = BTreeSet::from_iter(is_contested.then_some(NodeId(1)));
+            assert_eq!(contested_nodes(&testimonies), expected, "boot {boot}, silent for {silence_ms} ms");
+        }
+    }
+}

@@ -1,0 +1,467 @@
+//! Operations: long work that the controller's leader carries out step by step. Progress is in the image, so a new
+//! leader resumes it. Also the methods that plan, start, pause and cancel operations.
+//! `model` decides where replicas may be, and its `Scheduler` decides which moves start, wait or are skipped.
+mod drain;
+mod planner;
+mod reassignments;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::balance::{DiskSpace, Fleet, Move, Risk, Shortage, Stay, Why};
+use model::controller::internal::has_shard_replication;
+use model::controller::operations::{MoveState, Round, Scheduler, Standing, TargetState};
+use model::controller::{
+    self, AlterReplicas, Code, Command, Image, Operate, Operation, OperationKind, OperationState, Placing, Progress,
+    ReplicaChange, Terms, Wanted,
+};
+use model::level::Level;
+use model::planted::{self, Bug};
+use model::{NodeId, PartitionIndex, limits};
+use node_base::{Base, Error};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::access::Permit;
+use crate::metadata::news::{NEWS_TIMEOUT, await_news, wait_until};
+use crate::metadata::outcome;
+use crate::{Cluster, ClusterAdmin, Leaders, Metadata};
+
+pub use drain::DrainPlan;
+pub use planner::Planner;
+pub use reassignments::Reassignments;
+
+/// How often operations are advanced.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a partition's leader may take to report its progress.
+const ANSWER: Duration = Duration::from_millis(500);
+/// How long a target node may be silent before its moves are given up.
+const TARGET_TIMEOUT: Duration = Duration::from_secs(60 * limits::TARGET_TIMEOUT_MINUTES);
+/// The delay before shards that fit on no disk are planned again. Each plan asks all nodes for their sizes.
+const WIDEN_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// What to do about a plan that does not fit.
+const FREE_SPACE: &str = "Add disk space or a node, delete topics or shorten their retention, and then try again. \
+                          The reserve is 1.25 times storage.disk_free_bytes_min.";
+
+/// Why an operation was not begun.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum NotBegun {
+    /// Partitions would lose their majority.
+    #[error("{} partition(s) would have no majority of replicas in sync. {}", .0.len(), past_risks(.0))]
+    Quorum(Vec<Risk>),
+    /// Only drained nodes hold the other replicas of this partition.
+    #[error(
+        "all other nodes with a replica of {0} are drained, so none can become its leader. Run `flotilla node \
+         undrain` for one of them, or add `--force` to leave such leaders where they are"
+    )]
+    Stranded(String),
+    /// Replicas have no other place.
+    #[error("{} replica(s) cannot be moved to another node. {}", .0.len(), past_stays(.0))]
+    NoPlace(Vec<Stay>),
+    /// The copies do not fit on these disks.
+    #[error("the plan does not fit: {}. {}", list_shortages(.0), FREE_SPACE)]
+    NoSpace(Vec<Shortage>),
+    /// The node is still in use, in these ways.
+    #[error("node {0} cannot be removed yet: first run `flotilla node decommission {0} --watch`, then stop the node")]
+    InUse(NodeId, Vec<String>),
+    /// The controller's refusal.
+    #[error(transparent)]
+    Refused(#[from] controller::Error),
+    /// The controller could not be reached in time.
+    #[error(transparent)]
+    Controller(#[from] Error),
+}
+
+/// What to do about partitions that would lose their majority.
+fn past_risks(risks: &[Risk]) -> String {
+    let mut ways = Vec::new();
+    if risks.iter().any(|risk| !risk.is_unavoidable) {
+        ways.push("Start the nodes that `flotilla cluster health` reports, and let them catch up.");
+    }
+    if risks.iter().any(|risk| risk.is_unavoidable) {
+        ways.push(
+            "A topic with one or two replicas cannot tolerate the loss of a node: add replicas with `flotilla \
+             topic alter NAME --replication 3`.",
+        );
+    }
+    ways.push("Use `--force` to drain anyway; these partitions are then unavailable while the node is down");
+    ways.join(" ")
+}
+
+/// What to do about replicas that cannot leave their node.
+fn past_stays(stays: &[Stay]) -> String {
+    let way = |stay: &Stay| match stay.why {
+        Why::NoNode(_) if has_shard_replication(&stay.topic) => {
+            "`flotilla cluster config set offsets.topic.replication.factor=1` reduces the replicas that \
+             consumer groups and Redis strings need."
+        }
+        Why::NoNode(_) => {
+            "Start or add a node, or lower the replication factor with `flotilla topic alter NAME \
+             --replication N`. `--force` drops this node's replica wherever a majority of the others is \
+             in sync."
+        }
+        Why::NoPlace(_) => "Add a node to the rack. `--force` moves the replicas to fewer racks.",
+        Why::Changing => "Wait for the moves that `flotilla operation ls` shows, or cancel them.",
+        Why::NoSpace(_) => FREE_SPACE,
+        Why::NoMajority | Why::Down(_) => "Start the missing nodes. If they are lost, run `flotilla cluster recover`.",
+    };
+    Vec::from_iter(stays.iter().map(way).collect::<BTreeSet<_>>()).join(" ")
+}
+
+fn list_shortages(shortages: &[Shortage]) -> String {
+    Vec::from_iter(shortages.iter().map(Shortage::to_string)).join("; ")
+}
+
+/// Rejects a plan that has any of these `shortages`.
+pub(super) fn require_space(shortages: Vec<Shortage>) -> Result<(), NotBegun> {
+    if shortages.is_empty() { Ok(()) } else { Err(NotBegun::NoSpace(shortages)) }
+}
+
+/// Checks that the reassignments which raise a replication factor fit on the disks. Other reassignments are not
+/// checked, and their copies wait for space if necessary.
+///
+/// # Errors
+/// [`NotBegun::NoSpace`].
+pub async fn check_added_replicas(cluster: &Cluster, changes: &[ReplicaChange]) -> Result<(), NotBegun> {
+    let image = cluster.image();
+    let mut moves = Vec::new();
+    for change in changes {
+        if let Wanted::On(to) = &change.to
+            && let Some(partition) = image.any_topic(&change.topic).and_then(|topic| topic.partition(change.index))
+            && to.len() > partition.wanted().count()
+        {
+            let from = partition.nodes();
+            moves.push(Move { topic: change.topic.clone(), index: change.index, from, to: to.clone(), bytes: 0 });
+        }
+    }
+    if moves.is_empty() {
+        return Ok(());
+    }
+    require_space(cluster.planner().fleet().await.shortages(&moves))
+}
+
+impl ClusterAdmin {
+    /// Starts a rebalance and returns its id, or `None` if the cluster is balanced. A rebalance moves as much as fits
+    /// on the disks, and is rejected if nothing fits.
+    ///
+    /// # Errors
+    /// See [`NotBegun`].
+    pub async fn rebalance(&self, leaders_only: bool) -> Result<Option<u64>, NotBegun> {
+        await_news(self).await;
+        let plan = self.planner().plan_rebalance(leaders_only).await;
+        if plan.moves.iter().all(|one| one.targets().next().is_none()) {
+            require_space(plan.shortages())?;
+        }
+
+        let mut moves = plan.moves;
+        moves.truncate(limits::OPERATION_MOVES_MAX);
+        match moves.is_empty() {
+            true => Ok(None),
+            false => self.operations().begin(OperationKind::Rebalance, moves, 0).await.map(Some),
+        }
+    }
+
+    /// Starts moving the replicas of one partition.
+    ///
+    /// # Errors
+    /// See [`NotBegun`].
+    pub async fn move_partition(&self, topic: &str, index: PartitionIndex, to: Vec<NodeId>) -> Result<u64, NotBegun> {
+        await_news(self).await;
+        // A target may have just restarted.
+        let deadline = Instant::now() + NEWS_TIMEOUT;
+        wait_until(deadline, || to.iter().all(|node| self.is_alive(*node))).await;
+
+        let fleet = self.planner().fleet().await;
+        let piece = fleet.pieces.iter().find(|piece| piece.topic == topic && piece.index == index);
+        let piece = piece.ok_or(Error::UnknownPartition)?;
+        let copies = to.iter().filter(|node| !piece.replicas.contains(node)).count() as u64;
+        let from = piece.replicas.clone();
+        let bytes = piece.bytes * copies;
+        self.operations().check_targets(&to)?;
+        let moves = vec![Move { topic: topic.to_owned(), index, from, to, bytes }];
+        require_space(fleet.shortages(&moves))?;
+        self.operations().begin(OperationKind::Move, moves, 0).await
+    }
+
+    /// Returns a drained or decommissioned node to service, and gives its leaderships back.
+    ///
+    /// # Errors
+    /// The node is in service already, or the controller cannot be reached.
+    pub async fn restore(&self, node: NodeId) -> Result<(), NotBegun> {
+        let had_duty = self.image().duty(node).is_some();
+        let restored = self.operations().operate(Operate::Restore(node)).await;
+        // The controller rejects the repeat of a command whose first reply was lost.
+        if !had_duty || self.image().duty(node).is_some() {
+            restored?;
+        }
+        self.leaders().give_back(node).await;
+        Ok(())
+    }
+
+    /// Pauses, resumes or cancels an operation. Cancelling reverts the moves that are still copying.
+    ///
+    /// # Errors
+    /// The operation does not exist or has ended, or the controller cannot be reached.
+    pub async fn steer(&self, id: u64, to: OperationState) -> Result<(), NotBegun> {
+        if to == OperationState::Cancelled {
+            await_news(self).await;
+            return self.operations().abort(id, to, "on demand".to_owned()).await;
+        }
+        self.operations().operate(Operate::Steer { id, to, note: String::new() }).await.map(drop)
+    }
+}
+
+/// Runs rebalances, moves, drains and decommissions.
+#[derive(Clone)]
+pub struct Operations {
+    base: Arc<Base>,
+    metadata: Metadata,
+    leaders: Leaders,
+    planner: Planner,
+}
+
+impl Operations {
+    pub(crate) fn new(base: Arc<Base>, metadata: Metadata, leaders: Leaders, planner: Planner) -> Self {
+        Self { base, metadata, leaders, planner }
+    }
+
+    /// Refuses, before an operation starts, the targets that the controller would refuse later.
+    fn check_targets(&self, to: &[NodeId]) -> Result<(), NotBegun> {
+        let refuse =
+            |message| Err(NotBegun::Refused(controller::Error { code: Code::InvalidReplicaAssignment, message }));
+        let image = self.base.image();
+        let distinct: BTreeSet<&NodeId> = to.iter().collect();
+        if to.is_empty() || distinct.len() < to.len() {
+            return refuse("the list of target nodes must not be empty or contain duplicates".to_owned());
+        }
+        match to.iter().find(|node| !image.nodes.contains_key(node) || !self.base.is_alive(**node)) {
+            Some(node) => refuse(format!("node {node} is not registered or is down")),
+            None => Ok(()),
+        }
+    }
+
+    /// How much of the log the new replicas of a move hold, if the partition's leader answers.
+    pub async fn copied_percent(&self, image: &Image, one: &Move) -> Option<u8> {
+        let group = image.any_topic(&one.topic)?.partition(one.index)?.group;
+        let quorum = timeout(ANSWER, self.leaders.quorum(group)).await.ok()?.ok()?;
+        let new = quorum.members.iter().filter(|member| !one.from.contains(&member.node));
+        let held = new.map(|member| member.matched.unwrap_or(0)).min().unwrap_or(0).min(quorum.committed);
+        u8::try_from(held * 100 / quorum.committed.max(1)).ok()
+    }
+
+    pub(super) async fn begin(&self, kind: OperationKind, moves: Vec<Move>, total: u32) -> Result<u64, NotBegun> {
+        self.operate(Operate::Start { token: rand::random(), kind, moves, total }).await
+    }
+
+    pub(super) async fn operate(&self, operate: Operate) -> Result<u64, NotBegun> {
+        Ok(outcome::operation(self.metadata.control(Permit::node(Command::Operate(operate))).await?.outcome)??)
+    }
+
+    /// Carries operations out while this node leads the controller, for ever.
+    pub async fn run(self) {
+        let mut widen_at = Instant::now();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if self.base.controller() != Some(self.base.node_id()) {
+                continue;
+            }
+            let image = self.base.image();
+            if image.open_operations().next().is_none() {
+                if image.settings.has(Level::V4)
+                    && let Err(error) = self.forget_removed_founders().await
+                {
+                    tracing::debug!(%error, "the default replication factor still counts removed nodes; retrying");
+                }
+                if Instant::now() >= widen_at && !self.widen_shards(&image).await {
+                    widen_at = Instant::now() + WIDEN_RETRY_DELAY;
+                }
+                continue;
+            }
+
+            let disks = self.base.disk_spaces();
+            let mut scheduler = Scheduler::new(&image, |node| self.target_state(node, &disks));
+            for operation in image.open_operations() {
+                let advanced = match operation.kind {
+                    _ if operation.state != OperationState::Running => continue,
+                    OperationKind::Drain(node) => self.advance_drain(operation, node).await,
+                    _ => self.advance(&image, operation, &mut scheduler).await,
+                };
+                // An operator or the controller's previous leader may have ended the operation meanwhile.
+                if let Err(error) = advanced
+                    && self.base.image().open_operations().any(|open| open.id == operation.id)
+                {
+                    tracing::info!(operation = operation.id, %error, "an operation cannot make progress; retrying");
+                }
+            }
+        }
+    }
+
+    /// Gives the coordinator shards more replicas once there are more nodes. Returns false if they fit on no disk.
+    async fn widen_shards(&self, image: &Image) -> bool {
+        let terms = self.metadata.terms(image);
+        if image.thin_shards(&terms).is_empty() {
+            return true;
+        }
+
+        let fleet = self.planner.fleet().await;
+        let moves = widening_that_fits(image, terms, &fleet);
+        if moves.is_empty() {
+            return false;
+        }
+        if let Err(error) = self.begin(OperationKind::Rebalance, moves, 0).await {
+            tracing::info!(%error, "cannot add replicas to the coordinator shards yet");
+        }
+        true
+    }
+
+    async fn advance(
+        &self,
+        image: &Image,
+        operation: &Operation,
+        scheduler: &mut Scheduler<'_>,
+    ) -> Result<(), NotBegun> {
+        let fleet = if scheduler.needs_fleet(operation) { Some(self.planner.fleet().await) } else { None };
+        let Round { starts, mut progress, standing } = scheduler.round(operation, fleet);
+
+        let changes = starts.values().map(|one| change(image, one, Wanted::On(one.to.clone()))).collect();
+        let results = self.alter(changes).await?;
+        for (place, result) in starts.keys().zip(results) {
+            if let Err(refusal) = result {
+                progress.note = refusal.message;
+                progress.changed.remove(place);
+            }
+        }
+        self.lead_as_wanted(operation, &progress).await;
+
+        match standing {
+            Standing::Unfinished => self.record(operation, progress).await,
+            Standing::Complete(note) => self.conclude(operation, progress, note).await,
+            Standing::Failed(note) => {
+                self.record(operation, progress).await?;
+                tracing::warn!(operation = operation.id, note, "an operation has failed");
+                self.abort(operation.id, OperationState::Failed, note).await
+            }
+        }
+    }
+
+    /// Finishes an operation whose moves are done, with `note`. A decommission continues until its node may stop.
+    async fn conclude(&self, operation: &Operation, mut progress: Progress, note: String) -> Result<(), NotBegun> {
+        if let OperationKind::Decommission(node) = operation.kind {
+            if self.base.image().is_used(node) {
+                match self.plan_decommission(node, false).await {
+                    Ok(more) => progress.more = more.moves,
+                    // The figures change all the time, and each new note is a write to the metadata.
+                    Err(NotBegun::NoSpace(_)) => {
+                        progress.note = "waiting because the other nodes have too little disk space".to_owned();
+                    }
+                    Err(why) => progress.note = format!("cancel this operation and start it again: {why}"),
+                }
+                return self.record(operation, progress).await;
+            }
+            if self.has_vote_to_pass(node) {
+                progress.note = "the node is still a voter of the controller".to_owned();
+                return self.record(operation, progress).await;
+            }
+        }
+        self.record(operation, progress).await?;
+        self.finish(operation, note).await
+    }
+
+    /// Hands the partitions of finished moves to their preferred leaders, where possible.
+    async fn lead_as_wanted(&self, operation: &Operation, progress: &Progress) {
+        let image = self.base.image();
+        let preferred = |place: &u32| {
+            let is_overtaken = progress.changed.contains_key(place);
+            let one = operation.moves.get(*place as usize).filter(|_| !is_overtaken)?;
+            let partition = image.any_topic(&one.topic)?.partition(one.index)?;
+            Some((partition.group, partition.wanted().next()?.node()))
+        };
+        self.leaders.hand_over(progress.done.iter().filter_map(preferred).collect::<Vec<_>>()).await;
+    }
+
+    fn target_state(&self, node: NodeId, disks: &BTreeMap<NodeId, DiskSpace>) -> TargetState {
+        let is_given_up_early = planted::is(Bug::PausedTargetGivenUp) && self.base.router.is_given_up(node);
+        if self.base.router.is_silent_for(node, TARGET_TIMEOUT) || is_given_up_early {
+            TargetState::Lost
+        } else if self.base.router.is_given_up(node) || self.base.verdicts().of(node).has_failed() {
+            TargetState::Down
+        } else if disks.get(&node).is_some_and(|disk| disk.is_waiting) {
+            TargetState::Full
+        } else {
+            TargetState::Ready
+        }
+    }
+
+    pub(super) async fn record(&self, operation: &Operation, progress: Progress) -> Result<(), NotBegun> {
+        let Progress { done, changed, more, handed_over, note, .. } = &progress;
+        let counted = handed_over.is_some_and(|count| count != operation.finished);
+        let is_news = !done.is_empty() || !changed.is_empty() || !more.is_empty() || counted || *note != operation.note;
+        if is_news {
+            self.operate(Operate::Progress(Progress { id: operation.id, ..progress })).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn finish(&self, operation: &Operation, note: String) -> Result<(), NotBegun> {
+        let id = operation.id;
+        let to = OperationState::Finished;
+        self.operate(Operate::Steer { id, to, note }).await.map(drop)
+    }
+
+    /// Requests changes of replicas. Returns the result of each change.
+    async fn alter(&self, changes: Vec<ReplicaChange>) -> Result<Vec<Result<(), controller::Error>>, NotBegun> {
+        if changes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
+        Ok(outcome::each(
+            self.metadata.control(Permit::node(Command::Place { terms: Terms::default(), what })).await?.outcome,
+        )?)
+    }
+
+    /// Stops counting removed initial nodes in the default replication factor. This is a command of its own, which can
+    /// be lost after a removal, so the controller's leader repeats it.
+    pub(super) async fn forget_removed_founders(&self) -> Result<(), NotBegun> {
+        let image = self.base.image();
+        if image.founders as usize > image.nodes.len() && image.retired.nodes().next().is_some() {
+            self.operate(Operate::ForgetFounders).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends an operation as cancelled or failed, and reverts the moves that are still copying.
+    async fn abort(&self, id: u64, to: OperationState, note: String) -> Result<(), NotBegun> {
+        // An ended operation keeps only its first moves.
+        let before = self.base.image().operations.get(&id).cloned();
+        let steered = self.operate(Operate::Steer { id, to, note }).await;
+        let image = self.base.image();
+        // The controller rejects the repeat of a command whose first reply was lost.
+        let was_open = before.as_ref().is_some_and(|operation| !operation.state.is_end());
+        if !was_open || image.operations.get(&id).is_none_or(|operation| operation.state != to) {
+            steered?;
+        }
+
+        let Some(operation) = before else { return Ok(()) };
+        let copying = operation.left().filter(|(_, one)| image.move_state(one) == MoveState::Copying);
+        let back = copying.map(|(_, one)| change(&image, one, Wanted::Before)).collect();
+        self.alter(back).await.map(drop)
+    }
+}
+
+/// The moves that widen the thin shards. Nodes on which the shards do not fit are avoided like dead nodes.
+fn widening_that_fits(image: &Image, mut terms: Terms, fleet: &Fleet) -> Vec<Move> {
+    loop {
+        let moves = image.thin_shards(&terms);
+        match fleet.shortages(&moves).first() {
+            Some(shortage) => terms.dead.insert(shortage.node),
+            None => return moves,
+        };
+    }
+}
+
+/// A change that applies only if the placement still has the revision that `image` shows.
+fn change(image: &Image, one: &Move, to: Wanted) -> ReplicaChange {
+    let partition = image.any_topic(&one.topic).and_then(|topic| topic.partition(one.index));
+    let revision = partition.map(|partition| partition.revision);
+    ReplicaChange { topic: one.topic.clone(), index: one.index, revision, to }
+}

@@ -1,0 +1,199 @@
+//! Takes work from a node: a drain takes its leaderships, a decommission its replicas, a removal its place.
+//! Invariant: only `force` accepts a cost, and the answer then names it.
+use futures::future::BoxFuture;
+use model::balance::{self, Loss, Move, Piece, Risk};
+use model::controller::internal::has_shard_replication;
+use model::controller::operations::Drain;
+use model::controller::{Command, Duty, Operate, Operation, OperationKind, Placing, Progress, Terms};
+use model::named::Named;
+use model::{GroupId, NodeId, limits};
+use node_base::Error;
+
+use super::{Operations, require_space};
+use crate::access::Permit;
+use crate::metadata::news::await_news;
+use crate::metadata::outcome;
+use crate::metadata::placement::is_exclusive;
+use crate::{ClusterAdmin, NotBegun};
+
+/// A drain or a decommission that has begun, or could.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DrainPlan {
+    /// None in a dry run.
+    pub operation: Option<u64>,
+    /// The planned moves of a decommission.
+    pub moves: Vec<Move>,
+    /// What partitions lose by it, in words.
+    pub costs: Vec<String>,
+}
+
+impl ClusterAdmin {
+    /// Takes from a node all leaderships that another can have, and gives it none until it is restored.
+    ///
+    /// # Errors
+    /// As `plan_drain`, or the controller fails.
+    pub fn drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+        Box::pin(async move {
+            await_news(self).await;
+            let planned = self.operations().plan_drain(node, force).await?;
+            let token = rand::random();
+            let total = self.operations().leaderships_to_pass(node);
+            let start = match self.image().stranded_on(node).next() {
+                Some(_) => Operate::Drain(Named(Drain { token, node, total })),
+                None => Operate::Start { token, kind: OperationKind::Drain(node), moves: Vec::new(), total },
+            };
+            Ok(DrainPlan { operation: Some(self.operations().operate(start).await?), ..planned })
+        })
+    }
+
+    /// Starts moving all replicas off a node.
+    ///
+    /// # Errors
+    /// See [`NotBegun`].
+    pub fn decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+        Box::pin(async move {
+            await_news(self).await;
+            let DrainPlan { mut moves, costs, .. } = self.operations().plan_decommission(node, force).await?;
+            moves.truncate(limits::OPERATION_MOVES_MAX);
+            let operation = self.operations().begin(OperationKind::Decommission(node), moves, 0).await?;
+            Ok(DrainPlan { operation: Some(operation), moves: Vec::new(), costs })
+        })
+    }
+
+    /// Unregisters a decommissioned node that is dead and is no voter. With `dry_run` only checks.
+    ///
+    /// # Errors
+    /// The node is still in use, or the controller cannot be reached.
+    pub fn remove_node(&self, node: NodeId, dry_run: bool) -> BoxFuture<'_, Result<(), NotBegun>> {
+        Box::pin(async move {
+            await_news(self).await;
+            let quorum = self
+                .leaders()
+                .quorum(GroupId::CONTROLLER)
+                .await
+                .map_err(|error| Error::Unavailable(error.to_string()))?;
+            let mut against = self.image().stands_against_removal(node, self.router.is_given_up(node));
+            // A decommissioned node never becomes a voter, so this check still holds when the controller decides.
+            if quorum.members.iter().any(|member| member.node == node && member.votes) {
+                against.push("the node is a voter in the controller quorum".to_owned());
+            }
+            if !against.is_empty() {
+                return Err(NotBegun::InUse(node, against));
+            }
+            if dry_run {
+                return Ok(());
+            }
+            let remove = Command::Place { terms: Terms::default(), what: Placing::RemoveNode(node) };
+            outcome::node(self.metadata().control(Permit::node(remove)).await?.outcome)??;
+
+            if let Err(error) = self.operations().forget_removed_founders().await {
+                tracing::warn!(%error, "the default replication factor of new topics and queues still counts the \
+                                        removed node: set default.replication.factor");
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Operations {
+    /// Checks that `node` can be drained.
+    ///
+    /// # Errors
+    /// Without `force`: stopping the node would cost a partition its majority, or no other node may lead one.
+    pub fn plan_drain(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+        Box::pin(async move {
+            let risks = self.planner.stop_risks(node).await;
+            if !force {
+                if !risks.is_empty() {
+                    return Err(NotBegun::Quorum(risks));
+                }
+                let image = self.base.image();
+                if let Some((topic, index)) =
+                    image.stranded_on(node).find(|(topic, _)| !is_exclusive(&image, &topic.name))
+                {
+                    return Err(NotBegun::Stranded(format!("{}-{index}", topic.name)));
+                }
+            }
+
+            let cost = |risk: &Risk| format!("{}-{} is unavailable while node {node} is down", risk.topic, risk.index);
+            Ok(DrainPlan { costs: risks.iter().map(cost).collect(), ..DrainPlan::default() })
+        })
+    }
+
+    /// A node that is drained hands its leaderships over itself; here they are only counted.
+    pub(super) async fn advance_drain(&self, operation: &Operation, node: NodeId) -> Result<(), NotBegun> {
+        let left = self.leaderships_to_pass(node);
+        if left == 0 {
+            let note = match self.base.router.partitions_led_by(node) {
+                0 => "the node leads no partitions".to_owned(),
+                kept => format!("the node leads only {kept} partition(s) that no other node can lead"),
+            };
+            return self.finish(operation, note).await;
+        }
+        let handed_over = Some(operation.total.saturating_sub(left));
+        let note = format!("{left} leadership(s) left");
+        self.record(operation, Progress { handed_over, note, ..Progress::default() }).await
+    }
+
+    /// How many Raft groups `node` leads although another node may.
+    fn leaderships_to_pass(&self, node: NodeId) -> u32 {
+        let image = self.base.image();
+        let works = |other: NodeId| !self.base.router.is_down(other) && !self.base.verdicts().of(other).has_failed();
+        let may_lead = |other: NodeId| other != node && image.duty(other).is_none() && works(other);
+        let mut count = u32::from(self.base.controller() == Some(node) && self.voters().into_iter().any(may_lead));
+        for (_, _, partition) in image.groups_of_node(node) {
+            let has_successor = partition.wanted().any(|replica| may_lead(replica.node()));
+            count += u32::from(has_successor && self.base.leader(partition.group).node == Some(node));
+        }
+        count
+    }
+
+    /// The moves that decommission a node. Shards give up replicas down to `offsets.topic.replication.factor`.
+    ///
+    /// # Errors
+    /// Some replicas have no other node to go to, or do not fit on the disks.
+    pub fn plan_decommission(&self, node: NodeId, force: bool) -> BoxFuture<'_, Result<DrainPlan, NotBegun>> {
+        Box::pin(async move {
+            let fleet = self.planner.fleet().await;
+            let image = self.base.image();
+            let is_wanted = |piece: &Piece, loss| {
+                loss == Loss::Replica
+                    && has_shard_replication(&piece.topic)
+                    && piece.replicas.len() > image.shard_replication()
+            };
+            let accepts = |piece: &Piece, loss| force || is_wanted(piece, loss) || is_exclusive(&image, &piece.topic);
+            let departure = balance::plan_departure(fleet, node, accepts);
+
+            // The exclusive queues of a node that is down are about to be deleted.
+            let mut stays = departure.stays;
+            stays.retain(|stay| !is_exclusive(&image, &stay.topic));
+            if !stays.is_empty() {
+                return Err(NotBegun::NoPlace(stays));
+            }
+            require_space(departure.shortages)?;
+
+            let cost = |(one, loss): &(Move, Loss)| match loss {
+                Loss::Rack => format!("{}-{} spans one fewer rack", one.topic, one.index),
+                Loss::Replica => {
+                    format!("{}-{} keeps {} of {} replicas", one.topic, one.index, one.to.len(), one.from.len())
+                }
+            };
+            Ok(DrainPlan {
+                operation: None,
+                costs: departure.losses.iter().map(cost).collect(),
+                moves: departure.moves,
+            })
+        })
+    }
+
+    /// Whether `node` votes in the controller's group, and another node stays. Of two voters, neither may stop.
+    pub(super) fn has_vote_to_pass(&self, node: NodeId) -> bool {
+        let image = self.base.image();
+        self.voters().contains(&node) && image.nodes.keys().any(|other| image.duty(*other) != Some(Duty::Leaving))
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        let status = self.base.router.controller().map(|controller| controller.status_now()).unwrap_or_default();
+        status.voters.iter().map(|voter| voter.node()).collect()
+    }
+}

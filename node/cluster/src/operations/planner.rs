@@ -1,0 +1,224 @@
+//! The input of the rebalance planner: placements, live nodes, in-sync replicas, replica sizes and disk space.
+//! Only reads. If a node does not answer, the sizes that the other replicas report are used.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::balance::{self, Carrier, Disks, Fleet, Move, Piece, Plan, Risk};
+use model::controller::operations::MoveState;
+use model::controller::{Duty, Image};
+use model::planted::{self, Bug};
+use model::{GroupId, NodeId, PartitionIndex};
+use node_base::Base;
+use node_base::rpc::requests::Sizes;
+
+use crate::leadership::backlog::{self, CutLinks, Measurement};
+use crate::metadata::placement::is_exclusive;
+use crate::{Leaders, LocalReplicas, Nodes};
+
+/// Kafka's name for the controller's log, used in the list of partitions at risk.
+const CONTROLLER: &str = "__cluster_metadata";
+
+fn group_of(image: &Image, piece: &Piece) -> Option<GroupId> {
+    match image.any_topic(&piece.topic) {
+        Some(topic) => Some(topic.partition(piece.index)?.group),
+        None => (piece.topic == CONTROLLER).then_some(GroupId::CONTROLLER),
+    }
+}
+
+/// The copies of all running reassignments and rebuilds, and those that open operations have yet to start.
+fn unfinished_copies(image: &Image) -> Vec<Move> {
+    let mut moves = Vec::new();
+    for topic in image.topics.values() {
+        for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+            if partition.is_changing {
+                let kept = partition.wanted().filter(|replica| !partition.adding.contains(replica));
+                let from = kept.map(|replica| replica.node()).collect();
+                let to = partition.wanted().map(|replica| replica.node()).collect();
+                moves.push(Move { topic: topic.name.clone(), index, from, to, bytes: 0 });
+            }
+        }
+    }
+
+    for (_, one) in image.open_operations().flat_map(|operation| operation.left()) {
+        if image.move_state(one) == MoveState::Waiting {
+            moves.push(one.clone());
+        }
+    }
+    moves
+}
+
+/// Plans rebalances, and checks whether a node can stop.
+#[derive(Clone)]
+pub struct Planner {
+    base: Arc<Base>,
+    nodes: Nodes,
+    replicas: LocalReplicas,
+    leaders: Leaders,
+}
+
+impl Planner {
+    pub(crate) fn new(base: Arc<Base>, nodes: Nodes, replicas: LocalReplicas, leaders: Leaders) -> Self {
+        Self { base, nodes, replicas, leaders }
+    }
+
+    /// The current state of the cluster, for the planner. A node that has failed counts as down.
+    pub async fn fleet(&self) -> Fleet {
+        let image = self.base.image();
+        let sizes = self.sizes().await;
+        let works = |node: &NodeId| self.base.is_alive(*node) && !self.base.router.verdicts().of(*node).has_failed();
+        let alive: BTreeSet<NodeId> = image.nodes.keys().copied().filter(works).collect();
+        let carrier = |node: &model::controller::Node| {
+            let duty = image.duty(node.id);
+            let rack = node.rack.clone();
+            let takes = alive.contains(&node.id);
+            Carrier { rack, takes, leaves: duty == Some(Duty::Leaving), leads: duty.is_none() }
+        };
+        let nodes = image.nodes.values().map(|node| (node.id, carrier(node))).collect();
+        let alive = &alive;
+        let sizes = &sizes;
+        let pieces = image.topics.values().flat_map(|topic| {
+            (0..).map(PartitionIndex).zip(&topic.partitions).map(move |(index, partition)| {
+                let replicas: Vec<NodeId> = partition.wanted().map(|replica| replica.node()).collect();
+                let behind = self.replicas.behind(partition.group);
+                let well = |node: &NodeId| alive.contains(node) && !behind.contains(node);
+                Piece {
+                    topic: topic.name.clone(),
+                    index,
+                    bytes: sizes.get(&partition.group).copied().unwrap_or(0),
+                    well: replicas.iter().copied().filter(well).collect(),
+                    replicas,
+                    is_changing: partition.is_changing,
+                }
+            })
+        });
+        let mut fleet = Fleet { nodes, pieces: pieces.collect(), disks: Disks::new(self.base.disk_spaces()) };
+        fleet.count_copies(&unfinished_copies(&image));
+        fleet
+    }
+
+    /// Bytes of one replica of each group: of the largest, since the others catch up to it.
+    async fn sizes(&self) -> BTreeMap<GroupId, u64> {
+        let mut sizes = BTreeMap::new();
+        for (group, bytes) in self.base.ask_all(Sizes {}).await.into_iter().flatten() {
+            let known = sizes.entry(group).or_insert(0);
+            *known = bytes.max(*known);
+        }
+        sizes
+    }
+
+    /// A plan that balances replicas and leaders, or only leaders.
+    pub async fn plan_rebalance(&self, leaders_only: bool) -> Plan {
+        let fleet = self.lasting_fleet().await;
+        let mut plan = if leaders_only { balance::plan_leaders(&fleet) } else { balance::plan(&fleet) };
+        // The planner knows preferred leaders only. After a restart or a drain the real ones differ.
+        let handovers = self.handovers(&plan.moves);
+        plan.moves.extend(handovers);
+        for node in self.nodes.list() {
+            plan.before.entry(node.id).or_default().leaders = node.leads;
+        }
+        plan
+    }
+
+    /// A move for each partition outside of `planned` that its preferred leader could lead and does not. The replicas
+    /// are in place already, so an operation only hands the leadership over.
+    fn handovers(&self, planned: &[Move]) -> Vec<Move> {
+        let image = self.base.image();
+        let planned: BTreeSet<_> = planned.iter().map(|one| (&one.topic, one.index)).collect();
+        let mut moves = Vec::new();
+        for topic in image.topics.values() {
+            for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+                let is_moving = partition.is_changing || planned.contains(&(&topic.name, index));
+                if is_moving || self.leaders.better_leader(&image, partition).is_none() {
+                    continue;
+                }
+                let leader = self.base.leader(partition.group).node;
+                let to = partition.nodes();
+                let mut from = to.clone();
+                from.sort_by_key(|node| Some(*node) != leader);
+                moves.push(Move { topic: topic.name.clone(), index, from, to, bytes: 0 });
+            }
+        }
+        moves
+    }
+
+    /// The changes of replicas under way that belong to no operation.
+    pub async fn reassignments(&self) -> Vec<Move> {
+        let fleet = self.fleet().await;
+        let image = self.base.image();
+        let of_operations = image.open_operations().flat_map(|operation| operation.left());
+        let of_operations: BTreeSet<_> = of_operations.map(|(_, one)| (&one.topic, one.index)).collect();
+        let is_other = |piece: &&Piece| piece.is_changing && !of_operations.contains(&(&piece.topic, piece.index));
+        let as_move = |piece: &Piece| {
+            let partition = image.any_topic(&piece.topic)?.partition(piece.index)?;
+            let from = partition.before().map(|replica| replica.node()).collect();
+            let bytes = piece.bytes * partition.adding.difference(&partition.removing).count() as u64;
+            Some(Move { topic: piece.topic.clone(), index: piece.index, from, to: piece.replicas.clone(), bytes })
+        };
+        fleet.pieces.iter().filter(is_other).filter_map(as_move).collect()
+    }
+
+    /// The partitions that would have no majority any more if `node` stopped now, the controller's among them. A node
+    /// that stops, has failed, is not ready or does not answer counts as absent, and so does a replica with a backlog.
+    pub async fn stop_risks(&self, node: NodeId) -> Vec<Risk> {
+        let (mut fleet, controller, nodes) =
+            tokio::join!(self.lasting_fleet(), self.controller_piece(), self.nodes.list_with_state());
+        fleet.pieces.extend(controller);
+
+        let mut remaining = BTreeSet::new();
+        let mut cuts = CutLinks::new();
+        for other in nodes {
+            let is_ready = other.state.is_some_and(|state| state.not_ready.is_none());
+            if other.id != node && is_ready && !self.base.router.verdicts().of(other.id).has_failed() {
+                remaining.insert(other.id);
+            }
+            cuts.insert(other.id, other.cut_from);
+        }
+
+        // A failed node may still be a leader, but cannot be relied on to report its followers' progress.
+        let verdict = self.base.router.verdicts().of(node);
+        let checks_backlogs = !verdict.has_failed() && !planted::is(Bug::BacklogIgnored);
+        let image = self.base.image();
+        let mut measurements = Vec::new();
+        fleet.pieces.retain(|piece| piece.replicas.contains(&node));
+        for piece in &mut fleet.pieces {
+            piece.well = backlog::connected(&(&piece.well & &remaining), &cuts);
+            // A group sleeps only while all its live replicas hold the whole log.
+            if checks_backlogs
+                && backlog::has_majority(piece)
+                && let Some(group) = group_of(&image, piece)
+                && self.base.router.raft(group).is_none_or(|raft| !raft.is_asleep())
+            {
+                measurements.push(Measurement::new(group, piece));
+            }
+        }
+        backlog::measure(measurements, &cuts, |group| self.leaders.quorum(group)).await;
+
+        // No replicated log works through a node that is out of service, so waiting would protect nothing.
+        let mut risks = balance::quorum_lost(&fleet, node);
+        risks.retain(|risk| risk.is_unavoidable || !verdict.is_out_of_service);
+        risks
+    }
+
+    /// The fleet without exclusive queues, which belong on the node of their connection and end with it.
+    async fn lasting_fleet(&self) -> Fleet {
+        let mut fleet = self.fleet().await;
+        let image = self.base.image();
+        fleet.pieces.retain(|piece| !is_exclusive(&image, &piece.topic));
+        fleet
+    }
+
+    /// The controller's group as a partition. Without a leader, no replica counts as in sync.
+    async fn controller_piece(&self) -> Option<Piece> {
+        let known = self.base.router.controller()?.status_now();
+        let quorum = self.leaders.quorum(GroupId::CONTROLLER).await.ok();
+        let voters = quorum.iter().flat_map(|quorum| &quorum.members).filter(|member| member.votes);
+        let well: BTreeSet<NodeId> =
+            voters.clone().filter(|member| self.base.is_alive(member.node)).map(|member| member.node).collect();
+        let reported: Vec<NodeId> = voters.map(|member| member.node).collect();
+        let replicas =
+            if reported.is_empty() { known.voters.iter().map(|voter| voter.node()).collect() } else { reported };
+        let topic = CONTROLLER.to_owned();
+        let index = PartitionIndex(0);
+        Some(Piece { topic, index, bytes: 0, replicas, well, is_changing: false })
+    }
+}

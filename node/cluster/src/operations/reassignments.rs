@@ -1,0 +1,148 @@
+//! Changes of replicas. The partition's leader steps from the current members towards those that the image wants, so a
+//! leader that dies leaves nothing to clean up. `raft` decides the steps, `model::controller` the goal.
+//! Invariants: a leader acts on no image older than its election, or it could undo a finished change.
+//! No data is deleted here: that follows from the image once the controller knows that the change is finished.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::{Command, Image, Partition, ReportReplicas};
+use model::planted::{self, Bug};
+use model::{GroupId, ReplicaId};
+use node_base::router::LocalPartition;
+use node_base::{Base, Error};
+use raft::{Goal, Step};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::Metadata;
+use crate::access::Permit;
+
+/// How often a running change is advanced.
+const TICK: Duration = Duration::from_millis(100);
+/// A step that is not committed within this time is planned again.
+const STEP_MAX: Duration = Duration::from_secs(5);
+
+/// Changes the Raft membership of the partitions that this node leads.
+#[derive(Clone)]
+pub struct Reassignments {
+    base: Arc<Base>,
+    metadata: Metadata,
+}
+
+impl Reassignments {
+    pub(crate) fn new(base: Arc<Base>, metadata: Metadata) -> Self {
+        Self { base, metadata }
+    }
+
+    /// Carries out the changes of all partitions that this node leads, for ever.
+    pub async fn run(self) {
+        let mut image = self.base.image_watch();
+        let mut known: BTreeMap<GroupId, u32> = BTreeMap::new();
+        let mut drivers: BTreeMap<GroupId, AbortHandle> = BTreeMap::new();
+        let mut running = JoinSet::new();
+        let mut version = 0;
+        loop {
+            let changing = {
+                let image = image.borrow_and_update();
+                changing(&image, &known, std::mem::replace(&mut version, image.version))
+            };
+            for (group, revision) in &changing {
+                let is_old = known.get(group) == Some(revision) && planted::is(Bug::ChangeForgotten);
+                if !is_old && self.leads(*group) && !drivers.contains_key(group) {
+                    // The next round starts a driver again if the change is not finished.
+                    let driver = self.base.tasks.restartable("replica change", self.clone().drive_change(*group));
+                    drivers.insert(*group, running.spawn(driver));
+                }
+            }
+            known = changing;
+            tokio::select! {
+                Some(ended) = running.join_next() => {
+                    if !matches!(ended, Ok(Ok(()))) {
+                        sleep(TICK).await;
+                    }
+                    drivers.retain(|_, driver| !driver.is_finished());
+                }
+                changed = image.changed() => if changed.is_err() { return },
+                () = sleep(TICK), if !known.is_empty() => {}
+            }
+        }
+    }
+
+    fn leads(&self, group: GroupId) -> bool {
+        self.base.router.local(group).is_some_and(|local| local.role().leads)
+    }
+
+    /// Carries out the change of one partition, until it is finished or another node leads.
+    async fn drive_change(self, group: GroupId) {
+        let mut confirmed = None;
+        while let Some((local, partition)) = self.led_change(group) {
+            let raft = local.raft();
+            let term = raft.status_now().term;
+            if confirmed != Some(term) {
+                // An empty report finishes nothing, but afterwards the image is newer than this leader's election.
+                if self.report(&partition, BTreeSet::new()).await.is_ok() {
+                    confirmed = Some(term);
+                }
+                sleep(TICK).await;
+                continue;
+            }
+            let goal = Goal { voters: partition.wanted().collect(), learners: BTreeSet::new() };
+            match raft.plan(&goal, |node| self.base.router.is_alive(node)) {
+                Ok(Step::Done) => {
+                    // The new voters count as out of sync until the next check, and would block the next operation.
+                    local.update_in_sync(self.base.config.raft.replica_lag_max);
+                    self.base.router.role_changed(group);
+                    drop(self.report(&partition, goal.voters).await);
+                }
+                Ok(Step::Wait(why)) => tracing::debug!(group = group.0, why, "replica reassignment is waiting"),
+                Ok(step) => self.take(&local, &partition, step).await,
+                Err(_deposed) => return,
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// The partition, while its replicas change and this node leads it.
+    fn led_change(&self, group: GroupId) -> Option<(Arc<LocalPartition>, Partition)> {
+        let local = self.base.router.local(group).filter(|local| local.role().leads)?;
+        let image = self.base.image.borrow();
+        let (topic, index) = image.partition_of_group(group)?;
+        let partition = topic.partition(index).filter(|partition| partition.is_changing)?;
+        Some((local, partition.clone()))
+    }
+
+    async fn take(&self, local: &LocalPartition, partition: &Partition, step: Step) {
+        let group = partition.group.0;
+        let revision = partition.revision;
+        let topic = &local.placement().topic;
+        let index = local.placement().index;
+        let _planned = if matches!(step, Step::HandOver(_)) { Some(local.transfers().plan().await) } else { None };
+        match timeout(STEP_MAX, local.raft().take(step.clone())).await {
+            Ok(Ok(())) => tracing::info!(group, %topic, %index, revision, ?step, "replica reassignment step completed"),
+            Ok(Err(error)) => {
+                tracing::info!(group, %topic, %index, revision, ?step, %error, "replica reassignment step failed")
+            }
+            Err(_elapsed) => {
+                tracing::info!(group, %topic, %index, revision, ?step, "replica reassignment step timed out")
+            }
+        }
+    }
+
+    async fn report(&self, partition: &Partition, voters: BTreeSet<ReplicaId>) -> Result<(), Error> {
+        let Partition { group, revision, .. } = *partition;
+        self.metadata
+            .control(Permit::node(Command::ReportReplicas(ReportReplicas { group, revision, voters })))
+            .await
+            .map(drop)
+    }
+}
+
+/// The partitions whose replicas are changing, each with its revision. `known` is the result for image `version`.
+fn changing(image: &Image, known: &BTreeMap<GroupId, u32>, version: u64) -> BTreeMap<GroupId, u32> {
+    let candidates: Vec<_> = match image.changed_since(version) {
+        Some(changed) => changed.keys().chain(known.keys()).filter_map(|group| image.placed(*group)).collect(),
+        None => image.topics.values().flat_map(|topic| &topic.partitions).collect(),
+    };
+    candidates.into_iter().filter(|partition| partition.is_changing).map(|p| (p.group, p.revision)).collect()
+}

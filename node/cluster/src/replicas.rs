@@ -1,0 +1,199 @@
+//! Reports about the cluster and this node: nodes, addresses, Raft groups, directories. Only reads.
+mod digests;
+pub mod repair;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::controller::{Image, Partition, Topic};
+use model::{GroupId, NodeId, PartitionIndex, ReplicaId};
+use node_base::Base;
+use node_base::peer::refusal::RemoteError;
+use node_base::router::Led;
+
+use crate::{DirEntry, GroupReport, LogDir, PartitionReport};
+
+pub use digests::{Difference, Digests};
+
+/// Reports on the replicas of this node.
+#[derive(Clone)]
+pub struct LocalReplicas {
+    base: Arc<Base>,
+}
+
+impl LocalReplicas {
+    pub(crate) fn new(base: Arc<Base>) -> Self {
+        Self { base }
+    }
+
+    /// The Raft groups of this node, the controller's first.
+    pub fn groups(&self) -> Vec<GroupReport> {
+        let controller = self.base.router.controller().map(|group| report(&group, "controller".to_owned()));
+        let partitions = self.base.router.locals().into_iter().map(|local| report(local.raft(), local.name()));
+        controller.into_iter().chain(partitions).chain(self.unopened()).collect()
+    }
+
+    /// The disk use of this node's replicas.
+    pub fn partitions(&self) -> Vec<PartitionReport> {
+        let report = |local: Arc<node_base::router::LocalPartition>| {
+            let placement = local.placement();
+            let space = local.raft().space().unwrap_or_default();
+            PartitionReport {
+                topic: placement.topic.to_string(),
+                partition: placement.index,
+                node: self.base.node_id(),
+                role: report(local.raft(), String::new()).role,
+                bytes: space.bytes,
+                log_start: space.log_start,
+                high_watermark: space.next_offset,
+                clean_end: space.clean_end,
+                purged: space.purged,
+                checkpoint: space.checkpoint,
+                retained_bytes: space.retained,
+                pinned_by: space.pinned_by(),
+            }
+        };
+        self.base.router.locals().into_iter().map(report).collect()
+    }
+
+    /// The quarantined replicas of this node that cannot even be opened.
+    fn unopened(&self) -> Vec<GroupReport> {
+        let image = self.base.image();
+        let closed = image.groups_of_node(self.base.node_id()).filter(|(_, _, partition)| {
+            let group = partition.group;
+            self.base.router.local(group).is_none() && self.base.router.quarantined(group).is_some()
+        });
+        let report = |(topic, index, partition): (&Arc<Topic>, PartitionIndex, &Partition)| GroupReport {
+            group: partition.group,
+            name: format!("{}-{index}", topic.name),
+            leader: self.base.router.leader(partition.group).node,
+            term: 0,
+            role: "quarantined".to_owned(),
+            asleep: false,
+            last_index: 0,
+            committed: 0,
+            applied: 0,
+            voters: partition.nodes(),
+            learners: Vec::new(),
+        };
+        closed.map(report).collect()
+    }
+
+    /// This node's Raft groups, the controller's first, for observers such as the simulation.
+    pub fn rafts(&self) -> Vec<raft::Group> {
+        let partitions = self.base.router.locals();
+        self.base.router.controller().into_iter().chain(partitions.iter().map(|local| local.raft().clone())).collect()
+    }
+
+    /// The replicas that `image` places on this node, which are not among the `running` and have not failed to open.
+    pub fn opening(&self, image: &Image, running: &[raft::Group]) -> BTreeSet<GroupId> {
+        let running: BTreeSet<GroupId> = running.iter().map(raft::Group::id).collect();
+        let placed = image.groups_of_node(self.base.node_id()).map(|(_, _, partition)| partition.group);
+        placed.filter(|group| !running.contains(group) && self.base.router.unopened(*group).is_none()).collect()
+    }
+
+    /// Bytes of appends admitted and not decided yet.
+    pub fn admitted_bytes(&self) -> usize {
+        self.base.budget.admitted_bytes()
+    }
+
+    /// This node's log directory.
+    pub fn log_dirs(&self) -> Vec<LogDir> {
+        let entry = |local: &std::sync::Arc<node_base::router::LocalPartition>| {
+            let placement = local.placement();
+            let metrics = local.raft().metrics();
+            let behind = metrics.committed.unwrap_or(0).saturating_sub(metrics.applied.unwrap_or(0));
+            DirEntry {
+                topic: placement.topic.to_string(),
+                index: placement.index,
+                bytes: self.base.log_reader.group_bytes(local.group()),
+                lag: i64::try_from(behind).unwrap_or(i64::MAX),
+            }
+        };
+        let space = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let (total_bytes, usable_bytes) = match self.base.log_reader.disk_usage() {
+            Ok(usage) => (space(usage.used.saturating_add(usage.free)), space(usage.free)),
+            Err(_) => (-1, -1),
+        };
+        let replicas = self.base.router.locals().iter().map(entry).collect();
+        vec![LogDir { path: self.base.config.data.display().to_string(), total_bytes, usable_bytes, replicas }]
+    }
+
+    /// Counts the quarantined replicas that the image places on this node.
+    pub fn count_quarantined(&self) -> i64 {
+        let image = self.base.image();
+        let me = self.base.node_id();
+        let is_placed_here = |group: &GroupId| image.placed(*group).is_some_and(|partition| partition.is_on(me));
+        let out = self.base.router.all_quarantined().into_iter().filter(is_placed_here);
+        i64::try_from(out.count()).unwrap_or(i64::MAX)
+    }
+
+    /// Counts the replicas of this node whose state is too large for a snapshot.
+    pub fn count_outgrown(&self) -> i64 {
+        let shards = self.base.router.locals();
+        let shards = shards.iter().filter(|local| local.shard().is_some() && local.raft().outgrown().is_some());
+        let controller = self.base.router.controller().is_some_and(|group| group.outgrown().is_some());
+        i64::try_from(shards.count()).unwrap_or(i64::MAX) + i64::from(controller)
+    }
+
+    /// Nodes whose replica of `group` lives and is not in sync: it was not at the end of its leader's log within
+    /// `raft.replica_lag_max`, or it has a large backlog after an absence or an election.
+    pub fn behind(&self, group: GroupId) -> BTreeSet<NodeId> {
+        self.base.router.behind(group)
+    }
+
+    /// Updates the in-sync replicas of the partitions led here.
+    pub fn update_in_sync(&self) {
+        self.base.router.update_in_sync(self.base.config.raft.replica_lag_max);
+    }
+
+    /// Counts the partitions led here with fewer replicas alive and in sync than placed, for the metrics.
+    pub fn count_under_replicated(&self) -> i64 {
+        let image = self.base.image();
+        let router = &self.base.router;
+        // Usually all nodes are alive, and the nodes of each partition need no check.
+        let all_live = image.nodes.keys().all(|node| router.is_alive(*node));
+        let under = |(group, led): &&(GroupId, Led)| {
+            let has_dead = |partition: &Partition| partition.nodes().iter().any(|node| !router.is_alive(*node));
+            image.placed(*group).is_some_and(|placed| !led.behind.is_empty() || !all_live && has_dead(placed))
+        };
+        i64::try_from(router.leads().iter().filter(under).count()).unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn raft(&self, group: GroupId) -> Result<raft::Group, RemoteError> {
+        self.base.router.raft(group).ok_or_else(|| not_leader(group))
+    }
+}
+
+fn report(group: &raft::Group, name: String) -> GroupReport {
+    let metrics = group.metrics();
+    let status = metrics.status;
+    let me = group.replica();
+    let role = match () {
+        () if group.quarantined().is_some() => "quarantined",
+        () if status.stopped.is_some() => "stopped",
+        () if status.is_leader => "leader",
+        () if status.learners.contains(&me) => "learner",
+        () if status.leader.is_some() => "follower",
+        () => "candidate",
+    };
+    let nodes = |replicas: &BTreeSet<ReplicaId>| replicas.iter().map(|one| one.node()).collect();
+    let id: GroupId = group.id();
+    GroupReport {
+        group: id,
+        name,
+        leader: status.leader,
+        term: status.term,
+        role: role.to_owned(),
+        asleep: group.is_asleep(),
+        last_index: metrics.last.unwrap_or(0),
+        committed: metrics.committed.unwrap_or(0),
+        applied: metrics.applied.unwrap_or(0),
+        voters: nodes(&status.voters),
+        learners: nodes(&status.learners),
+    }
+}
+
+pub(crate) fn not_leader(group: GroupId) -> RemoteError {
+    if group == GroupId::CONTROLLER { RemoteError::NotController } else { RemoteError::NotLeader }
+}

@@ -1,0 +1,260 @@
+//! Finds replicas of the controller or of a coordinator shard that differ, by comparing the digests of all nodes.
+//! Invariant: a difference is reported only with proof, and stays until there is proof that it is gone.
+//! Never acts on a difference, since no digest tells which replica is right.
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::controller::Image;
+use model::controller::internal::CONSUMER_OFFSETS;
+use model::{GroupId, NodeId};
+use node_base::Base;
+use node_base::metrics::DifferenceLabel;
+use node_base::peer::refusal::RemoteError;
+use node_base::rpc::digests::{NodeDigests, ReplicaDigests};
+use node_base::rpc::requests;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::task::yield_now;
+use tokio::time::sleep;
+use utoipa::ToSchema;
+
+use super::LocalReplicas;
+use super::repair::damaged_replicas;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Two replicas of the controller or of a coordinator shard whose states differ.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+pub struct Difference {
+    /// The id of the Raft group.
+    #[schema(value_type = u32)]
+    pub group: GroupId,
+    /// `controller`, or the shard's partition of `__consumer_offsets`.
+    pub name: String,
+    /// The two nodes, the lower id first.
+    #[schema(value_type = Vec<u32>)]
+    pub nodes: [NodeId; 2],
+    /// The Raft index at which the difference was found. It may have begun earlier.
+    pub index: u64,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, name, nodes: [one, other], index } = self;
+        write!(
+            f,
+            "the replicas of {name} (group {group}) on nodes {one} and {other} differ at index {index}: copy \
+             all data directories to a safe place, then start the node that has the wrong data with an empty \
+                   directory"
+        )
+    }
+}
+
+/// Two replicas of one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Pair {
+    group: GroupId,
+    nodes: [NodeId; 2],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    EqualAt(u64),
+    DifferAt(u64),
+}
+
+impl Pair {
+    fn of(one: &ReplicaDigests, other: &ReplicaDigests) -> Self {
+        Pair { group: one.group, nodes: [one.node.min(other.node), one.node.max(other.node)] }
+    }
+
+    /// The name of the group, while both nodes are meant to have a replica of it.
+    fn name(&self, image: &Image) -> Option<String> {
+        if self.group == GroupId::CONTROLLER {
+            let is_registered = self.nodes.iter().all(|node| image.nodes.contains_key(node));
+            return is_registered.then(|| "controller".to_owned());
+        }
+
+        let (topic, index) = image.partition_of_group(self.group)?;
+        let partition = topic.partition(index)?;
+        self.nodes.iter().all(|node| partition.is_on(*node)).then(|| format!("{}-{index}", topic.name))
+    }
+}
+
+/// Compares the replicas of the controller and of the coordinator shards.
+#[derive(Clone)]
+pub struct Digests {
+    base: Arc<Base>,
+    replicas: LocalReplicas,
+    /// The differences that this node knows of.
+    differences: Arc<Mutex<BTreeMap<Pair, Difference>>>,
+}
+
+impl Digests {
+    pub(crate) fn new(base: Arc<Base>, replicas: LocalReplicas) -> Self {
+        Self { base, replicas, differences: Arc::default() }
+    }
+
+    /// The replicas that are known to differ, ordered by group and nodes.
+    pub fn differences(&self) -> Vec<Difference> {
+        self.differences.lock().values().cloned().collect()
+    }
+
+    /// Compares the replicas of all nodes every few seconds. Never returns.
+    pub async fn run(self) {
+        loop {
+            sleep(INTERVAL).await;
+            self.compare_once().await;
+        }
+    }
+
+    /// Compares the replicas of the nodes that answer, and returns how many pairs could be compared.
+    pub async fn compare_once(&self) -> usize {
+        let mut groups = BTreeMap::<GroupId, Vec<ReplicaDigests>>::new();
+        for answer in self.base.ask_all(requests::Digests {}).await {
+            for replica in answer.replicas {
+                groups.entry(replica.group).or_default().push(replica);
+            }
+        }
+
+        let mut verdicts = BTreeMap::new();
+        for replicas in groups.values() {
+            verdicts.extend(compare_digests(replicas));
+            verdicts.extend(self.find_replicas_ahead(replicas).await);
+        }
+
+        self.record_verdicts(&verdicts);
+        verdicts.len()
+    }
+
+    /// Finds replicas that have applied entries which the leader lacks, as when most nodes were put back to old copies.
+    /// Digests would show that only once the leader's log is as long.
+    async fn find_replicas_ahead(&self, replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
+        let Some(leader) = replicas.iter().find(|replica| replica.leads) else { return Vec::new() };
+        if replicas.iter().all(|replica| replica.applied <= leader.applied) {
+            return Vec::new();
+        }
+
+        // The answers are of different moments. Only a leader that is confirmed after them must have all their entries.
+        let Ok(last) = self.base.ask(leader.node, requests::LastIndex { group: leader.group }).await else {
+            return Vec::new();
+        };
+        let ahead = replicas.iter().filter(|replica| replica.applied > last);
+        ahead.map(|replica| (Pair::of(leader, replica), Verdict::DifferAt(last + 1))).collect()
+    }
+
+    /// Updates the known differences, the log and the metrics.
+    fn record_verdicts(&self, verdicts: &BTreeMap<Pair, Verdict>) {
+        let image = self.base.image();
+        let mut known = self.differences.lock();
+
+        known.retain(|pair, difference| {
+            let is_mended = matches!(verdicts.get(pair), Some(Verdict::EqualAt(index)) if *index >= difference.index);
+            let remains = !is_mended && pair.name(&image).is_some();
+            if !remains {
+                tracing::info!(group = pair.group.0, nodes = %label(difference).nodes, "replicas no longer differ");
+            }
+            remains
+        });
+
+        for (pair, verdict) in verdicts {
+            if let Verdict::DifferAt(index) = *verdict
+                && !known.contains_key(pair)
+                && let Some(name) = pair.name(&image)
+            {
+                let difference = Difference { group: pair.group, name, nodes: pair.nodes, index };
+                tracing::error!(group = pair.group.0, nodes = %label(&difference).nodes, index, "{difference}");
+                known.insert(*pair, difference);
+            }
+        }
+
+        let metrics = &self.base.metrics.raft;
+        metrics.comparisons.inc_by(verdicts.len() as u64);
+        metrics.differences.clear();
+        for difference in known.values() {
+            let index = i64::try_from(difference.index).unwrap_or(i64::MAX);
+            metrics.differences.get_or_create(&label(difference)).set(index);
+        }
+    }
+
+    /// The digests of this node's replicas of the controller and the shards, and its damaged replicas.
+    #[doc(hidden)]
+    pub async fn digests_here(&self) -> NodeDigests {
+        let image = self.base.image();
+        let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
+
+        let mut replicas = Vec::new();
+        for group in shards.iter().map(|shard| shard.group).chain([GroupId::CONTROLLER]) {
+            let Ok(raft) = self.replicas.raft(group) else { continue };
+            let digests = raft.state_digests();
+            let applied = *raft.applied().borrow();
+            replicas.push(ReplicaDigests {
+                group,
+                node: self.base.node_id(),
+                leads: raft.knows_end(),
+                applied,
+                digests,
+            });
+
+            // A digest of a large state takes a while, and the next one must not starve other tasks.
+            yield_now().await;
+        }
+        NodeDigests { replicas, damaged: damaged_replicas(&self.base) }
+    }
+
+    /// The last index in the log of a group, once a quorum has confirmed that this node leads it.
+    #[doc(hidden)]
+    pub async fn last_index_here(&self, group: GroupId) -> Result<u64, RemoteError> {
+        let raft = self.replicas.raft(group)?;
+        let committed = raft.linearize().await.map_err(RemoteError::failed)?;
+        Ok(committed.max(raft.metrics().last.unwrap_or(0)))
+    }
+}
+
+/// Compares each pair of a group's replicas at the newest index of which both have a digest.
+fn compare_digests(replicas: &[ReplicaDigests]) -> Vec<(Pair, Verdict)> {
+    let mut verdicts = Vec::new();
+    for (position, one) in replicas.iter().enumerate() {
+        for other in &replicas[position + 1..] {
+            if let Some(verdict) = compare(one, other) {
+                verdicts.push((Pair::of(one, other), verdict));
+            }
+        }
+    }
+    verdicts
+}
+
+fn compare(one: &ReplicaDigests, other: &ReplicaDigests) -> Option<Verdict> {
+    one.digests.iter().rev().find_map(|digest| {
+        let theirs = other.digests.iter().find(|theirs| theirs.index == digest.index)?;
+        Some(if digest == theirs { Verdict::EqualAt(digest.index) } else { Verdict::DifferAt(digest.index) })
+    })
+}
+
+fn label(difference: &Difference) -> DifferenceLabel {
+    let [one, other] = difference.nodes;
+    DifferenceLabel { group: difference.group.0, nodes: format!("{one},{other}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::StateDigest;
+
+    use super::*;
+
+    fn replica(digests: &[(u64, u32)]) -> ReplicaDigests {
+        let digests = digests.iter().map(|&(index, crc)| StateDigest { index, bytes: 9, crc }).collect();
+        ReplicaDigests { group: GroupId::CONTROLLER, node: NodeId(1), leads: false, applied: 0, digests }
+    }
+
+    #[test]
+    fn replicas_are_judged_only_at_their_newest_common_index() {
+        let one = replica(&[(5, 50), (7, 70), (9, 90)]);
+
+        assert_eq!(compare(&one, &replica(&[(6, 60), (8, 80)])), None);
+        assert_eq!(compare(&one, &replica(&[(5, 51), (7, 70), (8, 80)])), Some(Verdict::EqualAt(7)));
+        assert_eq!(compare(&one, &replica(&[(5, 50), (7, 71), (10, 90)])), Some(Verdict::DifferAt(7)));
+    }
+}

@@ -1,0 +1,217 @@
+//! Repairs this node's damaged and quarantined replicas (ADR 067).
+//!
+//! `storage` records the damage that any read finds, and that starts a round at once. A round takes these steps:
+//! 1. A leader whose read has failed hands over, so that another replica serves its readers and followers.
+//! 2. The controller is asked to rebuild the quarantined replicas, which deletes their data.
+//! 3. Damaged replicas are quarantined.
+//! 4. A damaged controller or coordinator shard that is still running is rewritten from memory.
+//!
+//! Invariant: steps 2 and 3 need a majority of other replicas that are running and have caught up, and one of them must
+//! have no known damage. Until then a damaged replica stays in service, and a quarantined replica keeps its data.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::controller::{AlterReplicas, Command, Image, Partition, Placing, ReplicaChange, Terms, Wanted};
+use model::{GroupId, NodeId, ReplicaId};
+use node_base::Base;
+use node_base::rpc::digests::{DamagedReplica, NodeDigests};
+use node_base::rpc::requests;
+use tokio::time::{sleep, timeout};
+
+use crate::Cluster;
+use crate::access::Permit;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// How many replicas one round quarantines, and how many it rebuilds.
+const REPLICAS_PER_ROUND: usize = 16;
+/// A round waits for followers that are slightly behind, and for an election, with this many checks.
+const CATCH_UP_CHECKS: usize = 10;
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What the nodes that have responded say about their replicas.
+type Reports = BTreeMap<NodeId, NodeDigests>;
+
+pub struct Repairer {
+    cluster: Cluster,
+    groups: raft::RaftGroups,
+}
+
+impl Repairer {
+    pub fn new(cluster: Cluster, groups: raft::RaftGroups) -> Self {
+        Self { cluster, groups }
+    }
+
+    /// Never returns.
+    pub async fn run(self) {
+        // Two replicas that try to quarantine themselves at the same moment both fail, so the nodes' intervals differ.
+        let interval = ROUND_INTERVAL + Duration::from_millis(10) * (self.cluster.node_id().0 % 100);
+        loop {
+            let _found_or_due = timeout(interval, self.cluster.log_reader.damage().found()).await;
+            let damaged = self.cluster.log_reader.recheck_damage().await;
+
+            let failed = self.cluster.log_reader.damage().take_recent_failures();
+            let handovers: Vec<(GroupId, NodeId)> =
+                failed.into_iter().filter_map(|group| Some((group, self.successor(group)?))).collect();
+            self.cluster.leaders().hand_over(handovers).await;
+
+            Box::pin(self.rebuild_quarantined()).await;
+            Box::pin(self.quarantine(damaged.clone())).await;
+            for group in damaged {
+                self.groups.rewrite_from_memory(group);
+            }
+        }
+    }
+
+    /// A voter that has all committed entries, if this node leads `group`. Each leader chooses the next higher node id,
+    /// so that several damaged replicas do not pass the leadership only among themselves.
+    fn successor(&self, group: GroupId) -> Option<NodeId> {
+        let router = &self.cluster.router;
+        let metrics = router.raft(group).filter(|raft| raft.status_now().leads())?.metrics();
+        let me = router.node();
+
+        let is_current = |voter: &ReplicaId| metrics.matched.get(voter).copied().flatten() >= metrics.committed;
+        let current = metrics.status.voters.iter().copied().filter(is_current).map(ReplicaId::node);
+        current.filter(|node| *node != me && router.takes_leaderships(*node)).min_by_key(|node| (*node < me, *node))
+    }
+
+    async fn quarantine(&self, mut damaged: Vec<GroupId>) {
+        damaged.retain(|group| self.cluster.router.quarantined(*group).is_none());
+        let image = self.cluster.image();
+        let replaceable = self.replaceable(&image, damaged).await;
+        join_all(replaceable.into_iter().map(|group| self.groups.quarantine_if_redundant(group))).await;
+    }
+
+    async fn rebuild_quarantined(&self) {
+        let image = self.cluster.image();
+        let mut changes = Vec::new();
+        for group in self.replaceable(&image, self.cluster.router.all_quarantined()).await {
+            let Some((topic, index)) = image.partition_of_group(group) else { continue };
+            let revision = topic.partition(index).map(|partition| partition.revision);
+            let to = Wanted::Renewed(self.cluster.node_id());
+            changes.push(ReplicaChange { topic: topic.name.clone(), index, revision, to });
+        }
+        if changes.is_empty() {
+            return;
+        }
+
+        tracing::warn!(replicas = changes.len(), "rebuilding quarantined replicas from the other replicas");
+        let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: false });
+        if let Err(error) =
+            self.cluster.metadata().control(Permit::node(Command::Place { terms: Terms::default(), what })).await
+        {
+            tracing::info!(%error, "cannot rebuild quarantined replicas yet");
+        }
+    }
+
+    /// Those of `groups` whose replica on this node the other replicas can rebuild now.
+    async fn replaceable(&self, image: &Image, groups: Vec<GroupId>) -> Vec<GroupId> {
+        let mut partitions: Vec<&Partition> = groups.into_iter().filter_map(|group| image.placed(group)).collect();
+        partitions.retain(|partition| {
+            partition.is_on(self.cluster.node_id())
+                && !partition.is_changing
+                && self.other_live_nodes(partition).len() > partition.replicas.len() / 2
+        });
+        if partitions.is_empty() {
+            return Vec::new();
+        }
+
+        let reports = self.cluster.ask_each(requests::Digests {}).await;
+        partitions.retain(|partition| can_rebuild(partition, &self.other_live_nodes(partition), &reports));
+        partitions.truncate(REPLICAS_PER_ROUND);
+
+        let mut checks = Vec::new();
+        for partition in partitions {
+            checks.push(self.await_catch_up(partition, &reports));
+        }
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    fn other_live_nodes(&self, partition: &Partition) -> Vec<NodeId> {
+        let mut nodes = partition.nodes();
+        nodes.retain(|node| *node != self.cluster.node_id() && self.cluster.is_alive(*node));
+        nodes
+    }
+
+    /// Returns the partition's group once enough other replicas hold the entries that were committed at the first
+    /// check. Being in sync is not sufficient: such a replica may lack the entries of the last 30 seconds.
+    async fn await_catch_up(&self, partition: &Partition, reports: &Reports) -> Option<GroupId> {
+        let group = partition.group;
+        let me = self.cluster.node_id();
+        let mut goal = None;
+        for _ in 0..CATCH_UP_CHECKS {
+            if let Ok(quorum) = self.cluster.ask_leader(group, requests::Quorum { group }).await {
+                goal = goal.or(Some(quorum.committed));
+                let caught_up = quorum.members.iter().filter(|member| member.votes && member.matched >= goal);
+                let nodes: Vec<NodeId> = caught_up.map(|member| member.node).filter(|node| *node != me).collect();
+                if can_rebuild(partition, &nodes, reports) {
+                    return Some(group);
+                }
+            }
+            sleep(CATCH_UP_CHECK_INTERVAL).await;
+        }
+        None
+    }
+}
+
+/// Whether the replicas on `nodes` are a running majority of the partition, and one of them has no known damage.
+fn can_rebuild(partition: &Partition, nodes: &[NodeId], reports: &Reports) -> bool {
+    let mut running = 0;
+    let mut has_intact_copy = false;
+    for report in nodes.iter().filter_map(|node| reports.get(node)) {
+        let damage = report.damaged.iter().find(|replica| replica.group == partition.group);
+        running += usize::from(damage.is_none_or(|replica| !replica.is_quarantined));
+        has_intact_copy |= damage.is_none();
+    }
+    has_intact_copy && running > partition.replicas.len() / 2
+}
+
+/// The damaged and the quarantined replicas of this node.
+pub fn damaged_replicas(base: &Base) -> Vec<DamagedReplica> {
+    let mut reasons = base.log_reader.damage().all();
+    for group in base.router.all_quarantined() {
+        reasons.extend(base.router.quarantined(group).map(|reason| (group, reason)));
+    }
+
+    let image = base.image();
+    let mut replicas = Vec::new();
+    for (group, reason) in reasons {
+        if group == GroupId::CONTROLLER || image.placed(group).is_some_and(|placed| placed.is_on(base.node_id())) {
+            replicas.push(DamagedReplica { group, reason, is_quarantined: base.router.quarantined(group).is_some() });
+        }
+    }
+    replicas
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId(1024);
+
+    /// Whether the replica on node 1 can be rebuilt. Each letter describes one other replica: intact, damaged,
+    /// quarantined, or silent.
+    fn is_replaceable(others: &str) -> bool {
+        let mut nodes = vec![NodeId(1)];
+        let mut reports = Reports::new();
+        for (id, state) in (2..).zip(others.chars()) {
+            nodes.push(NodeId(id));
+            let damage = DamagedReplica { group: GROUP, reason: String::new(), is_quarantined: state == 'q' };
+            let damaged = if state == 'i' { Vec::new() } else { vec![damage] };
+            if state != 's' {
+                reports.insert(NodeId(id), NodeDigests { replicas: Vec::new(), damaged });
+            }
+        }
+        can_rebuild(&Partition::new(GROUP, &nodes), &nodes[1..], &reports)
+    }
+
+    #[test]
+    fn a_rebuild_needs_a_running_majority_with_an_intact_copy() {
+        for others in ["ii", "id", "iiiq", "idds"] {
+            assert!(is_replaceable(others), "{others}");
+        }
+        for others in ["", "i", "dd", "iq", "is", "iiqq", "dddd"] {
+            assert!(!is_replaceable(others), "{others}");
+        }
+    }
+}

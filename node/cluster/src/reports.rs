@@ -1,0 +1,213 @@
+//! What the cluster reports about its nodes, Raft groups and replicas. Plain data.
+use std::collections::BTreeMap;
+
+use model::ids::{GroupId, NodeId, PartitionIndex};
+
+/// The config under which Kafka's DescribeConfigs gives the node's admin address, to a request for nothing else.
+pub const ADMIN_ADDRESS_CONFIG: &str = "flotilla.admin.address";
+
+/// Which address of a node is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenerKind {
+    Kafka,
+    Admin,
+    Peer,
+    Amqp,
+    Redis,
+    Nats,
+}
+
+/// One Raft group, as its replica on this node sees it.
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
+pub struct GroupReport {
+    /// The id of the Raft group.
+    #[schema(value_type = u32)]
+    pub group: GroupId,
+    /// `controller` or `topic-partition`.
+    pub name: String,
+    /// The leader, as far as this replica knows.
+    #[schema(value_type = Option<u32>)]
+    pub leader: Option<NodeId>,
+    /// The Raft term, which is also the leader epoch.
+    pub term: u64,
+    /// `leader`, `follower`, `learner`, `candidate`, `stopped` or `quarantined`.
+    pub role: String,
+    /// Whether the partition is idle and sends no Raft heartbeats until it is used again.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub asleep: bool,
+    /// Last log index on this node.
+    pub last_index: u64,
+    /// The highest committed index that this node knows.
+    pub committed: u64,
+    /// The index of the last entry that this replica has applied.
+    pub applied: u64,
+    /// The nodes whose replicas vote.
+    #[schema(value_type = Vec<u32>)]
+    pub voters: Vec<NodeId>,
+    /// The nodes whose replicas receive the log but do not vote.
+    #[schema(value_type = Vec<u32>)]
+    pub learners: Vec<NodeId>,
+}
+
+/// One node as this node sees it.
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
+pub struct NodeReport {
+    /// Node id.
+    #[schema(value_type = u32)]
+    pub id: NodeId,
+    #[serde(flatten)]
+    pub addresses: NodeAddresses,
+    /// Rack, if set.
+    pub rack: Option<String>,
+    /// Whether the node's heartbeats arrive. Always true for the responding node.
+    pub alive: bool,
+    /// The running nodes that this node cannot reach, although other nodes can reach both.
+    #[serde(default)]
+    #[schema(value_type = Vec<u32>)]
+    pub cut_from: Vec<NodeId>,
+    /// The number of partitions that the node leads.
+    pub leads: usize,
+    /// Whether the node leads the controller.
+    pub controller: bool,
+    /// `serving`, `drained` (the node may not lead partitions) or `leaving` (the node may not store replicas).
+    #[serde(default)]
+    #[schema(required = true)]
+    pub duty: String,
+    /// The peer and storage formats that the node supports. Null if the responding node has not heard from it yet.
+    pub formats: Option<node_base::seams::formats::Formats>,
+    /// The node's version and resource usage, only in `/v1/nodes`. Absent if the node does not respond, or if its
+    /// newest peer format is below 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<crate::NodeState>,
+    /// The live and reclaimable bytes on the node's disk. Absent if the node does not respond, or if its newest peer
+    /// format is below 19.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<crate::DiskContents>,
+}
+
+/// The addresses of a node's listeners.
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
+pub struct NodeAddresses {
+    /// Kafka address.
+    pub kafka: String,
+    /// The addresses of the extra Kafka listeners, by their names.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub kafka_extra: BTreeMap<String, String>,
+    /// AMQP address; null if the node has no such port.
+    pub amqp: Option<String>,
+    /// Redis address; null if the node has no such port.
+    pub redis: Option<String>,
+    /// NATS address; null if the node has no such port.
+    pub nats: Option<String>,
+    /// HTTP address.
+    pub admin: String,
+    /// Inter-node address.
+    pub peer: String,
+}
+
+impl NodeReport {
+    /// The node's role in the cluster, in one word.
+    pub fn role(&self) -> &'static str {
+        match (self.alive, self.controller) {
+            (false, _) => "down",
+            (true, true) => "controller",
+            (true, false) => "member",
+        }
+    }
+}
+
+/// Bytes on disk of one local replica.
+#[derive(Clone, Debug)]
+pub struct DirEntry {
+    pub topic: String,
+    pub index: PartitionIndex,
+    /// Bytes in the log.
+    pub bytes: u64,
+    /// How far this replica is behind the high watermark it knows, in entries.
+    pub lag: i64,
+}
+
+/// The disk use of one replica on this node.
+#[derive(Clone, Debug, serde::Deserialize, serde::Serialize, utoipa::ToSchema)]
+pub struct PartitionReport {
+    /// The name of the topic.
+    pub topic: String,
+    /// The number of the partition.
+    #[schema(value_type = i32)]
+    pub partition: PartitionIndex,
+    /// The node of this replica.
+    #[schema(value_type = u32)]
+    pub node: NodeId,
+    /// `leader`, `follower`, `learner`, `candidate`, `stopped` or `quarantined`.
+    pub role: String,
+    /// The size of the replica's log in bytes.
+    pub bytes: u64,
+    /// Offset of the first record that may be read.
+    pub log_start: i64,
+    /// Offset after the last record.
+    pub high_watermark: i64,
+    /// Records below this offset were compacted; 0 if none were.
+    pub clean_end: i64,
+    /// Last Raft entry removed from the log, if any was.
+    pub purged: Option<u64>,
+    /// The Raft index of the newest checkpoint. The log can be purged only up to a checkpoint.
+    pub checkpoint: Option<u64>,
+    /// The bytes needed for the records from the log start on.
+    pub retained_bytes: u64,
+    /// Why the disk space is not freed: `retention` (the limit is not reached), `checkpoint` (there is no checkpoint at
+    /// the log start), `slow follower on node N`, `purge under way` or `nothing`.
+    pub pinned_by: String,
+}
+
+/// This node's one log directory.
+#[derive(Clone, Debug)]
+pub struct LogDir {
+    /// Path of the data folder.
+    pub path: String,
+    /// Size of the volume in bytes, -1 if unknown.
+    pub total_bytes: i64,
+    /// Free bytes of the volume, -1 if unknown.
+    pub usable_bytes: i64,
+    /// Replicas on it.
+    pub replicas: Vec<DirEntry>,
+}
+
+/// The result of a client's first use of a topic name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCreation {
+    /// The topic will exist soon; the client retries.
+    Pending,
+    /// Over the rate of the connection or the node: nothing was queued, and the client asks again.
+    Later,
+    /// The controller refused the name recently, or the node is at its limit of replicas.
+    Refused,
+    /// Auto-creation is switched off.
+    Disabled,
+    /// The caller may not create this topic.
+    Forbidden,
+}
+
+/// Whether the node serves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Readiness {
+    /// Whether the node can serve.
+    pub ready: bool,
+    /// Why the node is not ready.
+    pub reason: String,
+}
+
+impl ListenerKind {
+    /// The listener's name in a node's registration.
+    pub const fn name(self) -> &'static str {
+        match self {
+            ListenerKind::Kafka => "kafka",
+            ListenerKind::Admin => "admin",
+            ListenerKind::Peer => "peer",
+            ListenerKind::Amqp => "amqp",
+            ListenerKind::Redis => "redis",
+            ListenerKind::Nats => "nats",
+        }
+    }
+}

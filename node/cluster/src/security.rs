@@ -1,0 +1,320 @@
+//! The one entry for changes of users, of rules, of the CA and of the switches, whichever door they come through.
+//! Invariants: only an administrator changes security, even in an open cluster. No credential is stored while a
+//! stranger could join as a node and read it.
+mod authorization;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use model::NodeId;
+use model::controller::security::{Grant, Presence, Role, SecurityChange, Update, UserChange};
+use model::controller::{self, Code, Command};
+use model::level::Level;
+use model::named::Named;
+use node_base::Base;
+use node_base::rpc::requests::{self, AwaitImage};
+use node_base::rpc::security::{InsecureClient, NodeSecurity};
+use node_base::seams::tls;
+
+use crate::access::{self, Access, Caller, Permit, RequiredAccess, check_expressions, passwords};
+use crate::metadata::outcome;
+use crate::{Connections, Metadata};
+
+pub use authorization::{Decision, MissingRight};
+
+const SET_A_SECRET: &str = "set cluster.secret on every node first, without cluster.secret_accepted = \"none\"";
+
+/// Why security was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum NotSecured {
+    #[error(transparent)]
+    Access(#[from] access::AccessError),
+    #[error(transparent)]
+    Refused(#[from] controller::Error),
+    /// Each entry says who would be refused, or which node cannot tell.
+    #[error(
+        "this change would reject clients that were connected within the last minute: reconfigure them first, or \
+         use --force"
+    )]
+    WouldRefuse(Vec<String>),
+    #[error(
+        "enabling authorization would deny requests that clients make: run the commands that `flotilla acl \
+         missing` lists, or use --force"
+    )]
+    WouldForbid(Vec<String>),
+    #[error("the controller did not respond: {0}")]
+    Controller(#[from] node_base::Error),
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
+}
+
+/// What a cluster can require of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SecuritySwitch {
+    Tls,
+    Login,
+}
+
+/// Where a switch is put.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwitchChange {
+    Off,
+    On,
+    /// On, whoever is refused by it.
+    Forced,
+    /// Stays as it is, and fails where `On` would.
+    Try,
+}
+
+/// The outcome of some changes.
+pub struct Secured {
+    /// One for each change, in their order.
+    pub results: Vec<Result<(), controller::Error>>,
+    /// The nodes that have not confirmed the changes, and may still act on what held before.
+    pub lagging: Vec<NodeId>,
+}
+
+/// Changes users, permissions, the certificate authority and the security switches.
+#[derive(Clone)]
+pub struct ClusterSecurity {
+    base: Arc<Base>,
+    access: Access,
+    metadata: Metadata,
+    connections: Connections,
+}
+
+impl ClusterSecurity {
+    pub(crate) fn new(base: Arc<Base>, access: Access, metadata: Metadata, connections: Connections) -> Self {
+        Self { base, access, metadata, connections }
+    }
+
+    /// Makes the changes, each by itself, and waits until the other nodes have them.
+    ///
+    /// # Errors
+    /// None of the changes is made, unless the controller's answer is lost.
+    pub async fn secure(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Secured, NotSecured> {
+        self.may_secure(caller).await?;
+        if changes.iter().any(stores_credential) {
+            self.check_peer_ports().await?;
+        }
+
+        for change in &changes {
+            if let SecurityChange::PutUser(UserChange { nkey: Update::Set(nkey), .. }) = change {
+                access::parse_nkey(&nkey.key)?;
+            }
+            if let SecurityChange::PutGrant(grant) = change {
+                check_expressions(grant)?;
+                tokio::task::yield_now().await;
+            }
+        }
+        self.commit_security(caller, changes).await
+    }
+
+    pub(super) async fn commit_security(
+        &self,
+        caller: &Caller,
+        changes: Vec<SecurityChange>,
+    ) -> Result<Secured, NotSecured> {
+        let actions: Vec<String> = changes.iter().map(SecurityChange::to_string).collect();
+        let reply = self.metadata.control(Permit::node(Command::Secure(Named(changes)))).await?;
+        let results = outcome::each(reply.outcome)?;
+        for (action, _) in actions.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+            self.access.note_change(caller, action);
+        }
+
+        let confirmed = self.base.ask_each(AwaitImage { version: reply.version }).await;
+        let lagging = self.base.image().nodes.keys().copied().filter(|node| !confirmed.contains_key(node)).collect();
+        Ok(Secured { results, lagging })
+    }
+
+    /// Makes one change. Returns the nodes that lag.
+    ///
+    /// # Errors
+    /// The change is refused, or the controller's answer is lost.
+    pub async fn secure_one(&self, caller: &Caller, change: SecurityChange) -> Result<Vec<NodeId>, NotSecured> {
+        self.secure_all(caller, vec![change]).await
+    }
+
+    /// Makes the changes, each by itself. Returns the nodes that lag.
+    ///
+    /// # Errors
+    /// The first change that is refused, or the controller's answer is lost.
+    pub async fn secure_all(&self, caller: &Caller, changes: Vec<SecurityChange>) -> Result<Vec<NodeId>, NotSecured> {
+        let Secured { results, lagging } = self.secure(caller, changes).await?;
+        results.into_iter().collect::<Result<(), _>>()?;
+        Ok(lagging)
+    }
+
+    /// Copies the users of this node's `amqp.users` that the cluster lacks into it, as operators with every grant.
+    /// Returns their names.
+    ///
+    /// # Errors
+    /// As [`Self::secure`], or a user is refused.
+    pub async fn adopt_users(&self, caller: &Caller) -> Result<Vec<String>, NotSecured> {
+        self.may_secure(caller).await?;
+        let mut adopted = Vec::new();
+        for (name, password) in self.base.config().listeners.amqp.users.named() {
+            if name == "guest" || self.base.image().security().users.contains_key(name) {
+                continue;
+            }
+            let password = Some(passwords::keys_of(password).await?);
+            let tags = Some([Role::Operator.tag().to_owned()].into());
+            let user = UserChange {
+                name: name.to_owned(),
+                expected: Presence::Absent,
+                tags,
+                password,
+                ..UserChange::default()
+            };
+            self.secure_one(caller, SecurityChange::PutUser(user)).await?;
+            let image = self.base.image();
+            let grants = image.topology.vhosts.keys().map(|vhost| Grant::of_everything(name, vhost));
+            self.secure_all(caller, grants.map(SecurityChange::PutGrant).collect()).await?;
+            adopted.push(name.to_owned());
+        }
+        Ok(adopted)
+    }
+
+    /// Gives the cluster its CA.
+    ///
+    /// # Errors
+    /// As [`Self::secure_one`].
+    pub async fn make_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
+        self.secure_one(caller, SecurityChange::FirstAuthority(self.access.new_authority()?)).await
+    }
+
+    /// Adds a second CA, or switches to it if there is one.
+    ///
+    /// # Errors
+    /// As [`Self::secure_one`].
+    pub async fn rotate_authority(&self, caller: &Caller) -> Result<Vec<NodeId>, NotSecured> {
+        let change = match &self.base.image().security().next_authority {
+            Some(next) => SecurityChange::SwitchAuthority(next.name.clone()),
+            None => SecurityChange::NextAuthority(self.access.new_authority()?),
+        };
+        self.secure_one(caller, change).await
+    }
+
+    /// Checks that the cluster can require TLS or logins. Returns who would be refused.
+    pub(super) async fn would_refuse(
+        &self,
+        caller: &Caller,
+        switch: SecuritySwitch,
+    ) -> Result<Vec<String>, NotSecured> {
+        self.may_secure(caller).await?;
+        let image = self.base.image();
+        let reports = self.base.ask_each(requests::Security {}).await;
+        match switch {
+            SecuritySwitch::Tls => refuse_nodes(
+                &reports,
+                |node| !node.has_certificate,
+                |nodes| format!("there is no certificate on {nodes}: run `flotilla tls init`, or set tls.certificate"),
+            )?,
+            // A lone node without a secret refuses every caller at its peer port instead.
+            SecuritySwitch::Login => refuse_nodes(
+                &reports,
+                |node| !node.is_peer_port_locked && image.nodes.len() > 1,
+                |nodes| format!("the peer port of {nodes} accepts connections without authentication: {SET_A_SECRET}"),
+            )?,
+        }
+
+        let mut refused = Vec::new();
+        for node in image.nodes.keys() {
+            let Some(report) = reports.get(node) else {
+                refused.push(format!("node {node} did not respond, so its clients are unknown"));
+                continue;
+            };
+            let lacks =
+                |one: &&InsecureClient| if switch == SecuritySwitch::Tls { one.lacks_tls } else { one.lacks_login };
+            for InsecureClient { address, door, name, .. } in report.visitors.iter().filter(lacks) {
+                refused.push(format!("{name} from {address}, at the {door} port of node {node}"));
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Throws a switch. `On` fails while clients would be refused.
+    ///
+    /// # Errors
+    /// As [`Self::secure_one`]; `WouldRefuse`; or a node has no certificate, or no secret.
+    pub async fn set_switch(
+        &self,
+        caller: &Caller,
+        switch: SecuritySwitch,
+        to: SwitchChange,
+    ) -> Result<Vec<NodeId>, NotSecured> {
+        if to != SwitchChange::Off {
+            let refused = self.would_refuse(caller, switch).await?;
+            if to != SwitchChange::Forced && !refused.is_empty() {
+                return Err(NotSecured::WouldRefuse(refused));
+            }
+        }
+        if to == SwitchChange::Try {
+            return Ok(Vec::new());
+        }
+
+        let change = match switch {
+            SecuritySwitch::Tls => SecurityChange::RequireTls(to != SwitchChange::Off),
+            SecuritySwitch::Login => SecurityChange::RequireLogin(to != SwitchChange::Off),
+        };
+        self.secure_one(caller, change).await
+    }
+
+    /// # Errors
+    /// The caller may not change security, or the cluster cannot store it yet.
+    pub async fn may_secure(&self, caller: &Caller) -> Result<(), NotSecured> {
+        if !self.access.has_acl_to_alter_cluster(caller) {
+            self.access.require(caller, RequiredAccess::ADMINISTER).await?;
+        }
+        self.access.await_membership().await?;
+        Ok(self.metadata.require(Level::V4).await.map_err(|too_low| policy(too_low.to_string()))?)
+    }
+
+    pub async fn check_peer_ports(&self) -> Result<(), controller::Error> {
+        let mut reports = self.base.ask_each(requests::Security {}).await;
+        // A node that is silent has a secret if this one has, or the two could never have met.
+        for node in self.base.image().nodes.values() {
+            let is_loopback = |host: &str| host.parse::<IpAddr>().map_or(host == "localhost", |ip| ip.is_loopback());
+            reports.entry(node.id).or_insert_with(|| NodeSecurity {
+                is_peer_port_locked: self.base.config().raft.is_locked(),
+                is_peer_port_public: node.listeners.get("peer").is_some_and(|peer| !is_loopback(&peer.host)),
+                ..NodeSecurity::default()
+            });
+        }
+        refuse_nodes(
+            &reports,
+            |node| node.is_peer_port_public && !node.is_peer_port_locked,
+            |nodes| {
+                format!(
+                    "any machine can join the cluster through the peer port of {nodes}, and would receive all of the \
+                     cluster's secret keys: {SET_A_SECRET}"
+                )
+            },
+        )
+    }
+}
+
+fn stores_credential(change: &SecurityChange) -> bool {
+    matches!(
+        change,
+        SecurityChange::PutUser(UserChange { password: Some(_), .. })
+            | SecurityChange::SetKeys { keys: Some(_), .. }
+            | SecurityChange::FirstAuthority(_)
+            | SecurityChange::NextAuthority(_)
+    )
+}
+
+/// Fails if a node is `unfit`. `why` gets their names.
+fn refuse_nodes(
+    reports: &BTreeMap<NodeId, NodeSecurity>,
+    unfit: impl Fn(&NodeSecurity) -> bool,
+    why: impl Fn(String) -> String,
+) -> Result<(), controller::Error> {
+    let nodes: Vec<_> = reports.iter().filter(|(_, node)| unfit(node)).map(|(id, _)| format!("node {id}")).collect();
+    if nodes.is_empty() { Ok(()) } else { Err(policy(why(nodes.join(", ")))) }
+}
+
+fn policy(why: String) -> controller::Error {
+    controller::Error::new(Code::PolicyViolation, why)
+}

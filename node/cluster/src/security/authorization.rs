@@ -1,0 +1,250 @@
+//! Closing a cluster, and explaining its rules: what clients lack, which rule decides, and which command helps.
+//! Invariant: a lack is judged anew whenever it is listed, so it leaves the list as soon as a rule allows it.
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::NodeId;
+use model::controller::security::{Asker, Authorization, Grant, Kind, Operation, Resource, Right, SecurityChange};
+use model::level::Level;
+use node_base::Gathered;
+use node_base::rpc::requests;
+use node_base::rpc::security::{InsecureClient, Lack};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::ClusterSecurity;
+use crate::access::{AccessDecision, Caller, CheckedResource, Family, Guarded, Remedy, placed, remedies};
+use crate::{NotSecured, SecuritySwitch};
+
+/// The result of a permission check.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct Decision {
+    /// Whether the operation is allowed when authorization is enabled.
+    pub allowed: bool,
+    /// The role, ACL or grant that decides, or the permission that is missing.
+    pub why: String,
+    /// The command that adds the permission; null if no permission is missing, or if no single ACL or grant is enough.
+    pub command: Option<String>,
+}
+
+/// An operation that a client has requested, and that is denied when authorization is enabled.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub struct MissingRight {
+    /// The name of the client's user.
+    pub user: String,
+    /// The client address of the latest request.
+    pub address: String,
+    /// The operation that the client requested.
+    pub action: String,
+    /// The ACL or grant that denies the operation, or the permission that is missing.
+    pub why: String,
+    /// Whether a deny ACL applies. Such a denial is intentional, so it does not prevent you from enabling
+    /// authorization.
+    pub denied: bool,
+    /// Whether the operation is still allowed although authorization is enabled. Running `flotilla acl mode closed`
+    /// again makes authorization strict, which denies the operation.
+    #[serde(default)]
+    pub served: bool,
+    /// The command that adds the permission. Null if no single ACL or grant is enough, or if the command would remove a
+    /// deny ACL or give control over security.
+    pub command: Option<String>,
+    /// A warning to read before you run the command, or the reason why there is no command. Usually null.
+    pub warning: Option<String>,
+    /// The number of requests; null for an unauthenticated client.
+    pub times: Option<u64>,
+    /// The time of the latest request, in ms since 1970; null for an unauthenticated client.
+    pub last_ms: Option<i64>,
+}
+
+type Judged = (Family, AccessDecision);
+
+impl ClusterSecurity {
+    /// What the door of a closed cluster answers, whether or not this one is closed.
+    pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
+        let image = self.base.image();
+        let question = CheckedResource(resource);
+        let mut rights = question.rights(operation, &image);
+        let usual = rights.len();
+        rights.extend(question.strict_rights(operation, &image));
+        let rights: Vec<_> = rights.into_iter().map(|right| placed(right, &image)).collect();
+
+        let judge = |right: &Right<'_>| self.access.judge(image.security(), asker, right);
+        let Some(place) = rights.iter().position(|right| !judge(right).allows()) else {
+            return Decision { allowed: true, why: judge(&rights[0]).to_string(), command: None };
+        };
+        let (right, verdict) = (&rights[place], judge(&rights[place]));
+
+        let is_lenient = self.access.switches().is_lenient() || image.require(Level::V5).is_err();
+        let allowed = is_lenient && place >= usual;
+        let why = if allowed {
+            format!("only until authorization is strict, because {verdict}")
+        } else {
+            verdict.to_string()
+        };
+        let remedy = remedies(asker.user, &[(Family::alone(right), verdict)]).pop();
+        Decision { allowed, why, command: remedy.and_then(|remedy| remedy.command) }
+    }
+
+    /// What closing would refuse, or refuses, on all nodes.
+    pub async fn missing_rights(&self) -> Gathered<MissingRight> {
+        let reports = self.base.ask_each(requests::Security {}).await;
+        let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
+            format!(
+                "the list of missing permissions on node {node} is full, and its oldest entries were dropped; \
+                 `flotilla acl mode open` disables authorization and clears the list"
+            )
+        });
+        let lacks = self.connections.missing_nodes_warning(|node| reports.contains_key(&node)).or(forgetful);
+
+        let mut strangers: Vec<&InsecureClient> = reports.values().flat_map(|report| &report.visitors).collect();
+        strangers.retain(|client| client.lacks_login && !self.access.switches().requires_login());
+        strangers.sort();
+        strangers.dedup();
+        let mut rows: Vec<MissingRight> = strangers.into_iter().map(without_login).collect();
+
+        let mut all: Vec<Lack> = reports.into_values().flat_map(|report| report.lacks).collect();
+        all.sort_by(|one, other| (&one.user, one.last_ms).cmp(&(&other.user, other.last_ms)));
+        for of_user in all.chunk_by(|one, next| one.user == next.user) {
+            rows.extend(self.still_missing(&of_user[0].user, of_user));
+            tokio::task::yield_now().await;
+        }
+        Gathered { rows, lacks }
+    }
+
+    /// No rule can help a user or a virtual host that does not exist, so their lacks are left out.
+    fn still_missing(&self, user: &str, lacks: &[Lack]) -> Vec<MissingRight> {
+        let image = self.base.image();
+        let is_open = |(lack, verdict): &(&Lack, AccessDecision)| {
+            let Resource { kind, name, vhost, .. } = &lack.right.resource;
+            let vhost = if *kind == Kind::Vhost { Some(name) } else { vhost.as_ref() };
+            !verdict.allows()
+                && *verdict != AccessDecision::NoUser
+                && vhost.is_none_or(|name| image.topology.vhost(name).is_some())
+        };
+        let judge =
+            |lack: &Lack| self.access.judge(image.security(), Asker { user, address: Some(lack.address) }, &lack.right);
+        let mut open = by_family(lacks.iter().map(|lack| (lack, judge(lack))).filter(is_open).collect());
+
+        let allowable = open.iter().filter(|(_, (_, verdict))| !verdict.is_denial());
+        let implied = allowable.flat_map(|(_, (family, _))| implied_by(&family.right));
+        let implied: BTreeSet<Right<'static>> = implied.map(|right| right.owned()).collect();
+        open.retain(|(_, (family, verdict))| verdict.is_denial() || !implied.contains(&family.right));
+        let (kept, judged): (Vec<_>, Vec<_>) = open.into_iter().unzip();
+
+        let row = |((lack, (family, verdict)), remedy): ((Lack, &Judged), Remedy)| MissingRight {
+            user: user.to_owned(),
+            address: lack.address.to_string(),
+            action: family.right.to_string(),
+            why: verdict.to_string(),
+            denied: verdict.is_denial(),
+            served: lack.is_served && self.access.switches().is_lenient(),
+            command: remedy.command,
+            warning: remedy.warning.map(str::to_owned),
+            times: Some(lack.times),
+            last_ms: Some(lack.last_ms),
+        };
+        kept.into_iter().zip(&judged).zip(remedies(user, &judged)).map(row).collect()
+    }
+
+    /// Unless it is forced, closing fails while it would refuse clients. At storage level 5 it also makes the cluster
+    /// strict, even one that is closed. Returns the nodes that lag.
+    ///
+    /// # Errors
+    /// As [`Self::set_switch`] for logins; or `WouldForbid`.
+    pub async fn set_authorization(
+        &self,
+        caller: &Caller,
+        mode: Authorization,
+        is_forced: bool,
+    ) -> Result<Vec<NodeId>, NotSecured> {
+        if mode != Authorization::Closed {
+            return self.secure_one(caller, SecurityChange::Authorize(mode)).await;
+        }
+        self.may_secure(caller).await?;
+        let switches = self.access.switches();
+        let is_closed = switches.authorization == mode;
+        let can_be_strict = self.metadata.require(Level::V5).await.is_ok();
+
+        if !is_closed {
+            let strangers = self.would_refuse(caller, SecuritySwitch::Login).await?;
+            if !is_forced && !strangers.is_empty() && !switches.requires_login() {
+                return Err(NotSecured::WouldRefuse(strangers));
+            }
+        }
+        let refuses_more = !is_closed || (can_be_strict && !switches.is_strict);
+        if refuses_more && !is_forced {
+            let Gathered { rows, lacks } = self.missing_rights().await;
+            let unmeant = rows.iter().filter(|one| !one.denied && (one.served || !is_closed));
+            let causes: Vec<String> =
+                unmeant.map(|one| format!("{} may not {}", one.user, one.action)).chain(lacks).collect();
+            if !causes.is_empty() {
+                return Err(NotSecured::WouldForbid(causes));
+            }
+        }
+
+        let mut changes = vec![SecurityChange::Authorize(mode)];
+        if can_be_strict {
+            changes.push(SecurityChange::MakeStrict);
+        }
+        self.secure_all(caller, changes).await
+    }
+
+    /// Gives a new administrator, or the creator of a virtual host, every right in it. What led to the grant has
+    /// happened, so a failure is only logged.
+    pub async fn grant_everything(&self, caller: &Caller, user: &str, vhost: &str) {
+        let grant = SecurityChange::PutGrant(Grant::of_everything(user, vhost));
+        let granted = self.commit_security(caller, vec![grant]).await;
+        if !granted.is_ok_and(|done| done.results.iter().all(Result::is_ok)) {
+            tracing::warn!(
+                user,
+                vhost,
+                "could not confirm that the user received its vhost permissions: set them with `flotilla user grant`"
+            );
+        }
+    }
+}
+
+/// The last lack of each family, with the times of all, and served if any is. What an ACL denies stays apart.
+fn by_family(open: Vec<(&Lack, AccessDecision)>) -> Vec<(Lack, Judged)> {
+    let mut families = BTreeMap::<(Family, bool), (Lack, Judged)>::new();
+    for (lack, verdict) in open {
+        let (mut lack, family) = (lack.clone(), Family::of(&lack.right));
+        let key = (family.clone(), verdict.is_denial());
+        if let Some((earlier, _)) = families.get(&key) {
+            lack.times += earlier.times;
+            lack.is_served |= earlier.is_served;
+        }
+        families.insert(key, (lack, (family, verdict)));
+    }
+    families.into_values().collect()
+}
+
+/// The rights that come with the rule for `right`, so that they need no command of their own.
+fn implied_by<'a>(Right { operation, resource }: &'a Right<'_>) -> Vec<Right<'a>> {
+    use Operation::*;
+    let mut implied = Vec::new();
+    if matches!(operation, Read | Write | Delete | Configure) && resource.kind != Kind::Vhost {
+        implied.push(Describe.on(resource.clone()));
+    }
+    if (*operation, resource.kind) == (Write, Kind::Topic) {
+        implied.push(IdempotentWrite.on(Resource::CLUSTER));
+    }
+    if let Some(vhost) = resource.granted_in().filter(|_| resource.key.is_none()) {
+        implied.extend([Read, Describe].map(|operation| operation.on(Resource::vhost(vhost))));
+    }
+    implied
+}
+
+fn without_login(client: &InsecureClient) -> MissingRight {
+    MissingRight {
+        user: client.name.clone(),
+        address: client.address.clone(),
+        action: format!("use the {} port", client.door),
+        why: "authorization requires authentication: give the client a user name and password".to_owned(),
+        denied: false,
+        served: false,
+        command: None,
+        warning: None,
+        times: None,
+        last_ms: None,
+    }
+}

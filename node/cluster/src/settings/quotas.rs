@@ -1,0 +1,56 @@
+//! The entries that list and change quotas, and the rate of a caller's commands that make or delete logs.
+use std::sync::Arc;
+
+use model::controller::quotas::{QuotaChange, Quotas};
+use model::controller::security::Resource;
+use model::controller::{self, Command};
+use model::named::Named;
+
+use super::ClusterSettings;
+use crate::NotSet;
+use crate::access::{AlterConfigs, Caller, DescribeConfigs, Forbidden, Permit};
+use crate::metadata::outcome;
+
+impl ClusterSettings {
+    /// # Errors
+    /// The caller may not describe the cluster's configs.
+    pub fn quotas(&self, caller: &Caller) -> Result<Arc<Quotas>, Forbidden> {
+        self.access.authorize(caller, DescribeConfigs, Resource::CLUSTER)?;
+        Ok(self.base.image().quotas().clone())
+    }
+
+    /// Makes or refuses each change by itself, and records it in the audit log. `dry_run` only checks the caller's
+    /// right and the storage level.
+    ///
+    /// # Errors
+    /// The caller may not alter the cluster's configs, or the controller's answer is lost.
+    pub async fn change_quotas(
+        &self,
+        caller: &Caller,
+        changes: Vec<QuotaChange>,
+        dry_run: bool,
+    ) -> Result<Vec<Result<(), controller::Error>>, NotSet> {
+        self.access.authorize(caller, AlterConfigs, Resource::CLUSTER)?;
+        let actions: Vec<String> = changes.iter().map(QuotaChange::to_string).collect();
+        let command = Command::SetQuotas(Named(changes));
+        if dry_run || actions.is_empty() {
+            return Ok(match self.metadata.require(command.level()).await {
+                Ok(()) => vec![Ok(()); actions.len()],
+                Err(refusal) => outcome::each(command.refused(&refusal.to_string()))?,
+            });
+        }
+
+        let reply = self.metadata.control(Permit::node(command)).await?;
+        let results = outcome::each(reply.outcome)?;
+        for (action, _) in actions.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+            self.access.note_change(caller, action);
+        }
+        self.metadata.spread(reply.version).await;
+        Ok(results)
+    }
+
+    /// [`Self::change_quotas`] for one change.
+    pub async fn change_quota(&self, caller: &Caller, change: QuotaChange) -> Result<(), NotSet> {
+        Ok(outcome::only(self.change_quotas(caller, vec![change], false).await?)??)
+    }
+}

@@ -1,0 +1,61 @@
+//! Creates and deletes one topic for an operator.
+
+mod auto_create;
+
+use std::sync::Arc;
+
+use model::TopicId;
+use model::controller::{
+    Command, ConfigResource, CreateTopics, CreatedTopic, DeleteTopics, NewTopic, Outcome, TopicRef,
+};
+use node_base::Base;
+
+use self::auto_create::PendingTopics;
+use crate::access::{Access, Caller, Run};
+use crate::metadata::outcome;
+use crate::{ClusterSettings, Metadata, NotSet};
+
+pub use auto_create::random_topic_id;
+
+/// Creates and deletes topics.
+#[derive(Clone)]
+pub struct Topics {
+    base: Arc<Base>,
+    access: Access,
+    metadata: Metadata,
+    settings: ClusterSettings,
+    pending: Arc<PendingTopics>,
+}
+
+impl Topics {
+    pub(crate) fn new(base: Arc<Base>, access: Access, metadata: Metadata, settings: ClusterSettings) -> Self {
+        Self { base, access, metadata, settings, pending: Arc::new(PendingTopics::new()) }
+    }
+
+    /// With `dry_run` the controller only checks the topic and fills in its defaults.
+    pub async fn create(&self, caller: &Caller, mut topic: NewTopic, dry_run: bool) -> Result<CreatedTopic, NotSet> {
+        let intake = self.settings.config_intake().await;
+        let resource = ConfigResource::Topic(topic.name.clone());
+        for (name, value) in std::mem::take(&mut topic.configs) {
+            let (name, value) = intake.entry(&resource, &name, &value)?;
+            topic.configs.insert(name, value);
+        }
+
+        let create = CreateTopics { topics: vec![topic], validate_only: dry_run, auto: false };
+        let created = outcome::created(self.change_topics(caller, Command::CreateTopics(create)).await?)?;
+        Ok(outcome::only(created)??)
+    }
+
+    pub async fn delete(&self, caller: &Caller, topic: TopicId) -> Result<(), NotSet> {
+        let delete = DeleteTopics { topics: vec![TopicRef::Id(topic)] };
+        let deleted = outcome::deleted(self.change_topics(caller, Command::DeleteTopics(delete)).await?)?;
+        outcome::only(deleted)??;
+        Ok(())
+    }
+
+    async fn change_topics(&self, caller: &Caller, command: Command) -> Result<Outcome, NotSet> {
+        let reply = self.metadata.control_for(caller, self.access.authorize(caller, Run, command)?).await?;
+        self.metadata.spread(reply.version).await;
+        Ok(reply.outcome)
+    }
+}

@@ -1,0 +1,197 @@
+//! Creates topics on their first use. Duplicate names are merged, at most 64 go into one controller entry, and
+//! meters per connection and per node limit the rate. The caller never waits: the client retries.
+//! Bounded by `WAITING_MAX` names of at most 249 bytes.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::TopicId;
+use model::controller::quotas::QUOTA_UNIT;
+use model::controller::security::Resource;
+use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
+use model::limits::AUTO_CREATED_PER_ENTRY_MAX;
+use node_base::seams::Stop;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::Topics;
+use crate::AutoCreation;
+use crate::access::{Caller, Create, Meter, Permit, Rate, Throttle};
+
+/// Names that wait for the controller.
+const WAITING_MAX: usize = 1024;
+/// The limits on new topics for one connection and for the node.
+const CONNECTION: Limit = Limit { rate: 20, burst: 100 };
+const NODE: Limit = Limit { rate: 100, burst: 500 };
+/// How long a refused name is not tried again.
+const REFUSED_FOR: Duration = Duration::from_secs(5);
+/// The delay after the controller could not be reached.
+const PAUSE: Duration = Duration::from_millis(200);
+
+struct Limit {
+    /// Topics per second.
+    rate: u64,
+    burst: u64,
+}
+
+impl Limit {
+    fn meter(self) -> Meter {
+        // The first topic of a burst needs no savings.
+        Meter::new(self.rate * QUOTA_UNIT, Duration::from_millis((self.burst - 1) * 1_000 / self.rate))
+    }
+}
+
+/// The names of topics that wait for their creation.
+pub(super) struct PendingTopics {
+    node: Meter,
+    names: Mutex<Names>,
+    arrived: Notify,
+}
+
+#[derive(Default)]
+struct Names {
+    waiting: BTreeSet<String>,
+    under_way: BTreeSet<String>,
+    refused: BTreeMap<String, Instant>,
+}
+
+impl PendingTopics {
+    pub(super) fn new() -> Self {
+        Self { node: NODE.meter(), names: Mutex::default(), arrived: Notify::new() }
+    }
+
+    fn request(&self, topic: &str, partitions: usize, connection: &Meter, throttle: &Throttle) -> AutoCreation {
+        let mut names = self.names.lock();
+        if names.waiting.contains(topic) || names.under_way.contains(topic) {
+            return AutoCreation::Pending;
+        }
+        if names.refused.get(topic).is_some_and(|at| at.elapsed() < REFUSED_FOR) {
+            return AutoCreation::Refused;
+        }
+        let take = |meter: &Meter| meter.reserve(Duration::ZERO).is_some();
+        let must_wait = names.waiting.len() >= WAITING_MAX || !throttle.debt(Rate::Mutate).is_zero();
+        if must_wait || !take(connection) || !take(&self.node) {
+            return AutoCreation::Later;
+        }
+        throttle.spend(Rate::Mutate, partitions);
+        names.waiting.insert(topic.to_owned());
+        drop(names);
+        self.arrived.notify_one();
+        AutoCreation::Pending
+    }
+
+    fn take(&self) -> Vec<String> {
+        let mut names = self.names.lock();
+        let mut taken = Vec::new();
+        while taken.len() < AUTO_CREATED_PER_ENTRY_MAX {
+            let Some(name) = names.waiting.pop_first() else { break };
+            taken.push(name);
+        }
+        names.under_way.extend(taken.iter().cloned());
+        taken
+    }
+
+    fn settle(&self, refused: Vec<String>) {
+        let mut names = self.names.lock();
+        names.under_way.clear();
+        names.refused.retain(|_, at| at.elapsed() < REFUSED_FOR);
+        names.refused.extend(refused.into_iter().map(|name| (name, Instant::now())));
+    }
+}
+
+impl Topics {
+    /// Asks for a topic on a client's first use. Never waits: names are merged and created in bounded entries, the
+    /// client asks again. `meter` belongs to the client's connection. The name must be legal. Refused while this node
+    /// hosts as many replicas as its memory is meant for.
+    pub fn auto_create(&self, caller: &Caller, topic: &str, meter: &Meter) -> AutoCreation {
+        if !self.base.config.auto_create.enabled
+            || !self.base.image().configs().auto_creates_topics(Some(self.base.node_id()))
+        {
+            return AutoCreation::Disabled;
+        }
+        if self.access.authorize(caller, Create, Resource::topic(topic)).is_err() {
+            return AutoCreation::Forbidden;
+        }
+        if self.base.router.replicas() >= self.base.config.limits.partitions_max {
+            return AutoCreation::Refused;
+        }
+        let partitions = usize::try_from(self.base.image().default_partitions()).unwrap_or(1);
+        self.pending.request(topic, partitions, meter, &self.access.throttle_of(caller))
+    }
+
+    /// Limits the topics that one connection creates by using them.
+    pub fn auto_create_meter(&self) -> Meter {
+        CONNECTION.meter()
+    }
+
+    /// Creates the pending topics until `stop`.
+    pub async fn create_pending(self, stop: Stop) {
+        let working = async {
+            loop {
+                self.pending.arrived.notified().await;
+                loop {
+                    let names = self.pending.take();
+                    if names.is_empty() {
+                        break;
+                    }
+                    self.create_these(names).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = stop.stopped() => {}
+            () = working => {}
+        }
+    }
+
+    async fn create_these(&self, names: Vec<String>) {
+        let topics = names.iter().map(|name| NewTopic::named(name.clone(), random_topic_id())).collect();
+        let command = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: true });
+        let refused = match self.metadata.control(Permit::node(command)).await.map(|reply| reply.outcome) {
+            Ok(Outcome::Created(results)) => {
+                // Missing nodes are no refusal: the client would drop its records while a founder is still starting.
+                let lasts = |error: &Error| error.code != Code::InvalidReplicationFactor;
+                let failed = names.into_iter().zip(results).filter(|(_, result)| result.as_ref().is_err_and(lasts));
+                failed.map(|(name, _)| name).collect()
+            }
+            Ok(_) => names,
+            Err(error) => {
+                tracing::info!(%error, "automatic topic creation failed");
+                tokio::time::sleep(PAUSE).await;
+                Vec::new()
+            }
+        };
+        self.pending.settle(refused);
+    }
+}
+
+/// A version 4 UUID: random, never zero.
+pub fn random_topic_id() -> TopicId {
+    let mut bytes: [u8; 16] = rand::random();
+    bytes[6] = (bytes[6] & 0x0f) | 0x40;
+    bytes[8] = (bytes[8] & 0x3f) | 0x80;
+    TopicId(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn ten_thousand_names_are_bounded() {
+        let pending_topics = PendingTopics::new();
+        let meter = CONNECTION.meter();
+        let request = |topic: &str| pending_topics.request(topic, 1, &meter, &Throttle::default());
+        let requested: Vec<_> = (0..10_000).map(|name| request(&format!("t{name}"))).collect();
+        let pending = requested.iter().filter(|request| **request == AutoCreation::Pending).count();
+        assert_eq!(pending, 100);
+        assert!(requested[100..].iter().all(|request| *request == AutoCreation::Later));
+        assert_eq!(request("t0"), AutoCreation::Pending, "merged, at no cost");
+        assert_eq!(pending_topics.take().len(), AUTO_CREATED_PER_ENTRY_MAX);
+        assert_eq!(request("t0"), AutoCreation::Pending, "under way");
+        pending_topics.settle(vec!["t0".to_owned()]);
+        assert_eq!(request("t0"), AutoCreation::Refused);
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        assert_eq!(request("t0"), AutoCreation::Pending);
+    }
+}

@@ -1,0 +1,70 @@
+//! Where the dead letters of a queue have gone, and where a redrive would return those that a queue holds. Only reads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::controller::topology::Queue;
+use node_base::AskError;
+use node_base::rpc::requests::DeadLetterRoutes;
+use node_base::rpc::tools::DeadLetterRoute;
+use node_cluster::access::Permit;
+
+use crate::queues::{PEEK_MAX, PeekState, QueueInspection};
+
+impl QueueInspection {
+    /// Counts the first ready messages, at most `count`, by the queue that they died in. `None` counts those that never
+    /// died. A stream has nothing to redrive.
+    pub async fn origins(&self, queue: &Arc<Queue>, count: usize) -> Result<BTreeMap<Option<String>, u64>, AskError> {
+        if queue.is_stream() {
+            return Ok(BTreeMap::new());
+        }
+
+        let messages = self
+            .delivery
+            .reports()
+            .cursor_with_records(&Permit::node(queue.clone()), 0, PEEK_MAX)
+            .await?
+            .messages
+            .into_iter();
+        let ready = messages.filter(|message| message.peeked.state == PeekState::Ready);
+
+        let mut origins = BTreeMap::new();
+        for record in ready.take(count).filter_map(|message| message.record) {
+            *origins.entry(record.death.map(|death| death.queue)).or_default() += 1;
+        }
+        Ok(origins)
+    }
+
+    /// The queues that have taken dead letters from `source`, as far as their leaders answer.
+    pub async fn dead_letter_targets(&self, source: &Queue) -> Vec<Arc<Queue>> {
+        let routes = self.dead_letter_routes().await;
+        let image = self.cluster.image();
+
+        let mut targets = Vec::new();
+        for route in routes {
+            if route.source == source.partition_group
+                && let Some((topic, _)) = image.partition_of_group(route.target)
+            {
+                targets.extend(image.queue_of_topic(topic.id).cloned());
+            }
+        }
+        targets
+    }
+
+    pub async fn dead_letter_routes(&self) -> Vec<DeadLetterRoute> {
+        self.cluster.ask_all(DeadLetterRoutes {}).await.concat()
+    }
+
+    #[doc(hidden)]
+    pub fn dead_letter_routes_here(&self) -> Vec<DeadLetterRoute> {
+        let mut routes = Vec::new();
+        for local in self.cluster.router.locals().iter().filter(|local| local.role().is_leader) {
+            let target = local.group();
+            local.raft().partition(|machine| {
+                let sources = machine.inbox().sources();
+                routes.extend(sources.map(|(source, _)| DeadLetterRoute { source: source.group, target }));
+            });
+        }
+        routes
+    }
+}
