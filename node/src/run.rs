@@ -6,7 +6,7 @@ use node_base::config::{Config, Extras};
 use node_base::seams::Seams;
 pub use node_server::{Addresses, Error};
 use node_services::Doors;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 pub const DOORS: Doors = Doors {
     admin: Some(|context| node_admin::door(context, node_console::routes())),
@@ -49,8 +49,13 @@ impl Node {
         self.0.nats_address()
     }
 
-    pub fn rooms(&self) -> &Rooms {
-        self.0.rooms()
+    pub fn handles(&self) -> &NodeHandles {
+        self.0.handles()
+    }
+
+    /// The released name of [`Self::handles`].
+    pub fn rooms(&self) -> &NodeHandles {
+        self.handles()
     }
 
     pub fn addresses(&self) -> Addresses {

@@ -13,7 +13,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use node_base::config::Secret;
 use node_cluster::access::{Caller, passwords};
 use node_cluster::{NotSecured, SecuritySwitch, SwitchChange};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
@@ -59,8 +59,8 @@ impl Change {
     }
 
     /// Returns a version of the image that has the change.
-    async fn make(self, rooms: Rooms, has_transactions: bool) -> Result<u64, NotSecured> {
-        let (cluster, owner) = (&rooms.cluster, Caller::owner());
+    async fn make(self, handles: NodeHandles, has_transactions: bool) -> Result<u64, NotSecured> {
+        let (cluster, owner) = (&handles.cluster, Caller::owner());
         if let Some(new) = self.grants() {
             let password = Some(passwords::keys_of(&new.text()).await?);
             let user = UserChange { name: new.name(), password, ..UserChange::default() };
@@ -80,7 +80,7 @@ impl Change {
         } else {
             cluster.security().set_switch(&owner, SecuritySwitch::Login, SwitchChange::Forced).await?;
         }
-        Ok(rooms.image().version)
+        Ok(handles.image().version)
     }
 }
 
@@ -138,7 +138,8 @@ impl Administrator {
 
     fn request(&mut self, at: Duration, views: &[View], history: &mut History) {
         let ready = views.iter().filter(|view| view.state == State::Up && view.is_ready());
-        let Some(View { node, rooms: Some(rooms), runtime: Some(runtime), .. }) = ready.choose(&mut self.rng) else {
+        let Some(View { node, handles: Some(handles), runtime: Some(runtime), .. }) = ready.choose(&mut self.rng)
+        else {
             return;
         };
         self.next_request = at + Duration::from_millis(self.rng.random_range(PAUSE_MS));
@@ -148,7 +149,7 @@ impl Administrator {
         if let Some(old) = change.revokes() {
             history.logins.life(old).doubted.get_or_insert(at);
         }
-        let task = runtime.spawn(change.make(rooms.clone(), self.has_transactions));
+        let task = runtime.spawn(change.make(handles.clone(), self.has_transactions));
         self.requests.push(Request { change, task });
     }
 
@@ -195,13 +196,13 @@ impl Administrator {
 fn note_void(at: Duration, views: &[View], history: &mut History) {
     let old_secret = Secret::new(OLD_SECRET);
     for node in 1..=MACHINES {
-        let rooms = views.iter().find(|view| view.node == node).and_then(|view| view.rooms.as_ref());
-        if rooms.is_some_and(|rooms| !rooms.config().raft.secrets().contains(&old_secret)) {
+        let handles = views.iter().find(|view| view.node == node).and_then(|view| view.handles.as_ref());
+        if handles.is_some_and(|handles| !handles.config().raft.secrets().contains(&old_secret)) {
             history.logins.life(Credential::OldSecret).void.entry(node).or_insert(at);
         }
 
         // A node that does not run must learn of every confirmed change before it serves again.
-        let applied = rooms.map_or(u64::MAX, |rooms| rooms.image().version);
+        let applied = handles.map_or(u64::MAX, |handles| handles.image().version);
         for life in history.logins.lives.values_mut() {
             if life.revoked.is_some_and(|revoked| revoked <= applied) {
                 life.void.entry(node).or_insert(at);

@@ -12,7 +12,7 @@ use model::level::Level;
 use model::named::Named;
 use node_archive::{RoundState, StoredPoint};
 use node_cluster::access::{Caller, Permit};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -201,17 +201,17 @@ impl ArchiveOperator {
 
     /// Begins a call at any running node.
     fn ask(&mut self, scene: &Scene<'_>) -> Step {
-        let is_old = |rooms: &Rooms| rooms.image().require(Level::V5).is_err();
-        if scene.at >= heal_time() + GRACE && scene.views.iter().flat_map(|view| &view.rooms).all(is_old) {
+        let is_old = |handles: &NodeHandles| handles.image().require(Level::V5).is_err();
+        if scene.at >= heal_time() + GRACE && scene.views.iter().flat_map(|view| &view.handles).all(is_old) {
             return Step::Done;
         }
 
         let up = scene.views.iter().filter(|view| view.state == State::Up);
-        let running: Vec<_> = up.filter_map(|view| view.rooms.as_ref().zip(view.runtime.as_ref())).collect();
-        let Some(&(rooms, runtime)) = running.choose(&mut self.rng) else {
+        let running: Vec<_> = up.filter_map(|view| view.handles.as_ref().zip(view.runtime.as_ref())).collect();
+        let Some(&(handles, runtime)) = running.choose(&mut self.rng) else {
             return Step::Waiting { until: scene.at + RETRY_DELAY };
         };
-        let asked = ask_for_point(rooms.clone(), self.keep).boxed();
+        let asked = ask_for_point(handles.clone(), self.keep).boxed();
         let call = runtime.spawn(async move { timeout(CALL_TIMEOUT, asked).await.ok().flatten() });
         Step::Asking { due: Due { at: scene.at, expected: scene.acknowledged() }, call }
     }
@@ -268,18 +268,18 @@ impl Scene<'_> {
 }
 
 /// Turns the archive on if it is not, and returns the point that a successful round has stored or found up to date.
-async fn ask_for_point(rooms: Rooms, keep: Duration) -> Option<StoredPoint> {
+async fn ask_for_point(handles: NodeHandles, keep: Duration) -> Option<StoredPoint> {
     let owner = Caller::owner();
     let settings = ArchiveSettings { is_on: true, every_ms: EVERY_MS, keep_ms: keep.as_millis() as u64 };
-    if rooms.image().archive() != Some(settings) {
-        rooms.archiver.on(&owner, None, Some(keep)).await.ok()?;
-        rooms.cluster.metadata().control(Permit::node(Command::SetArchive(Named(settings)))).await.ok()?;
+    if handles.image().archive() != Some(settings) {
+        handles.archiver.on(&owner, None, Some(keep)).await.ok()?;
+        handles.cluster.metadata().control(Permit::node(Command::SetArchive(Named(settings)))).await.ok()?;
     }
 
-    let ticket = rooms.archiver.now(&owner).await.ok()?;
+    let ticket = handles.archiver.now(&owner).await.ok()?;
     loop {
         sleep(POLL_INTERVAL).await;
-        let status = rooms.archiver.status().await;
+        let status = handles.archiver.status().await;
         match status.state_of(ticket) {
             RoundState::Pending => {}
             RoundState::Ended if status.error.is_none() => return status.last_point,

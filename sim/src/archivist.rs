@@ -104,7 +104,8 @@ impl Archivist {
 
     /// The nodes of the next backup. A node that is not ready, as after its start, makes the hardest last survivor.
     fn reach<'a>(&mut self, views: &'a [View], history: &mut History) -> Vec<&'a View> {
-        let running: Vec<&View> = views.iter().filter(|view| view.state == State::Up && view.rooms.is_some()).collect();
+        let running: Vec<&View> =
+            views.iter().filter(|view| view.state == State::Up && view.handles.is_some()).collect();
         if self.rng.random_bool(0.5) {
             return running;
         }
@@ -143,7 +144,7 @@ where
     T: Send + 'static,
     F: Future<Output = T> + Send + 'static,
 {
-    let backups = view.rooms.as_ref()?.backups.clone();
+    let backups = view.handles.as_ref()?.backups.clone();
     Some((NodeId(view.node), view.runtime.as_ref()?.spawn(work(backups))))
 }
 

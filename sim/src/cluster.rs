@@ -15,7 +15,7 @@ use node_base::config::{
 };
 use node_base::seams::formats::Formats;
 use node_base::seams::{EngineFactory, Seams};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use crate::clock::SimClock;
 use crate::issuers::SimIssuers;
@@ -52,7 +52,7 @@ pub struct View {
     pub node: u32,
     pub state: State,
     /// Set once the node has started.
-    pub rooms: Option<Rooms>,
+    pub handles: Option<NodeHandles>,
     /// The highest level of `storage.version` that its build reads.
     pub reads: i16,
     /// The runtime of its process.
@@ -61,14 +61,14 @@ pub struct View {
 
 impl View {
     /// Reads something that depends on the node's clock. None until the node has started.
-    pub fn on_its_clock<T>(&self, read: impl FnOnce(&Rooms) -> T) -> Option<T> {
+    pub fn on_its_clock<T>(&self, read: impl FnOnce(&NodeHandles) -> T) -> Option<T> {
         let _entered = self.runtime.as_ref()?.enter();
-        self.rooms.as_ref().map(read)
+        self.handles.as_ref().map(read)
     }
 
     /// Whether `/readyz` would answer 200.
     pub fn is_ready(&self) -> bool {
-        self.on_its_clock(|rooms| rooms.cluster.health().readiness().ready).unwrap_or(false)
+        self.on_its_clock(|handles| handles.cluster.health().readiness().ready).unwrap_or(false)
     }
 }
 
@@ -143,9 +143,9 @@ impl Machine {
     }
 
     pub fn view(&self) -> View {
-        let rooms = self.process.as_ref().and_then(Process::rooms);
+        let handles = self.process.as_ref().and_then(Process::handles);
         let runtime = self.process.as_ref().map(Process::runtime);
-        View { node: self.host, state: self.state(), rooms, reads: self.seams.formats.storage, runtime }
+        View { node: self.host, state: self.state(), handles, reads: self.seams.formats.storage, runtime }
     }
 
     /// Installs another build for the next start. Returns whether the build changed.

@@ -116,7 +116,7 @@ impl Lookout {
             self.look_joined(at, view, history);
             self.look_compacted(view, history);
             Self::look_compressed(view, history);
-            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
                 let mark = group.mark();
                 self.sleeps(view.node, &group, &mark, views, history);
                 if mark.is_leader {
@@ -134,8 +134,8 @@ impl Lookout {
 
     /// Counts compactions that ended, well or not.
     fn look_compacted(&mut self, view: &View, history: &mut History) {
-        let Some(rooms) = &view.rooms else { return };
-        let metrics = &rooms.metrics().compaction;
+        let Some(handles) = &view.handles else { return };
+        let metrics = &handles.metrics().compaction;
         let now = (metrics.passes(), metrics.abandoned.get());
         // A restarted process counts from zero.
         let (passes, abandoned) = self.compacted.insert(view.node, now).unwrap_or_default();
@@ -146,9 +146,9 @@ impl Lookout {
     /// Counts a run in which a node stores compressed entries.
     fn look_compressed(view: &View, history: &mut History) {
         const SITUATION: &str = "entries stored compressed";
-        if let Some(rooms) = &view.rooms
+        if let Some(handles) = &view.handles
             && !history.counts().contains_key(SITUATION)
-            && rooms.storage_stats().compression_saved_bytes.load(Relaxed) > 0
+            && handles.storage_stats().compression_saved_bytes.load(Relaxed) > 0
         {
             history.count(SITUATION);
         }
@@ -222,7 +222,7 @@ impl Lookout {
         if old.is_some_and(|view| view.state == State::Paused) {
             history.count("paused leader replaced");
         }
-        let rafts = old.iter().flat_map(|view| &view.rooms).flat_map(|rooms| rooms.cluster.replicas().rafts());
+        let rafts = old.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().rafts());
         if rafts.filter(|raft| raft.id() == group).any(|raft| raft.mark().is_leader) {
             history.count("leader replaced that does not know it");
         }
@@ -266,10 +266,10 @@ impl Lookout {
         let mut replicas: BTreeMap<GroupId, Vec<Mark>> = BTreeMap::new();
         let mut learner = false;
         let mut joint = false;
-        let unready = views.iter().any(|view| view.rooms.is_some() && !view.is_ready());
+        let unready = views.iter().any(|view| view.handles.is_some() && !view.is_ready());
         let mut kept: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
-        for rooms in views.iter().filter_map(|view| view.rooms.as_ref()) {
-            for group in rooms.cluster.replicas().rafts() {
+        for handles in views.iter().filter_map(|view| view.handles.as_ref()) {
+            for group in handles.cluster.replicas().rafts() {
                 let metrics = group.metrics();
                 learner |= !metrics.status.learners.is_empty();
                 joint |= metrics.voter_sets.len() > 1;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use node_cluster::access::Caller;
 use node_cluster::{ClusterAdmin, FeatureChange, NotBegun};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use crate::checker::operations_finish::operations_deadline;
 use crate::fault::Fault;
@@ -23,7 +23,7 @@ use tokio::time::timeout;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Work that the world spawns in the process of any running node.
-pub type RoomCall = Box<dyn FnOnce(Rooms) -> BoxFuture<'static, ()>>;
+pub type RoomCall = Box<dyn FnOnce(NodeHandles) -> BoxFuture<'static, ()>>;
 
 /// The clients' way to the rooms of a node.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ pub struct RoomCalls(pub mpsc::Sender<RoomCall>);
 
 impl RoomCalls {
     /// Returns the result of `work`; false if no node runs, or the node ends or is late.
-    pub async fn succeeds(&self, work: impl FnOnce(Rooms) -> BoxFuture<'static, bool> + 'static) -> bool {
+    pub async fn succeeds(&self, work: impl FnOnce(NodeHandles) -> BoxFuture<'static, bool> + 'static) -> bool {
         self.ask(CALL_TIMEOUT, work).await == Some(true)
     }
 
@@ -39,11 +39,11 @@ impl RoomCalls {
     pub async fn ask<T: Send + 'static>(
         &self,
         limit: Duration,
-        work: impl FnOnce(Rooms) -> BoxFuture<'static, T> + 'static,
+        work: impl FnOnce(NodeHandles) -> BoxFuture<'static, T> + 'static,
     ) -> Option<T> {
         let (reply, response) = oneshot::channel::<T>();
-        let call: RoomCall = Box::new(move |rooms: Rooms| {
-            let working = work(rooms);
+        let call: RoomCall = Box::new(move |handles: NodeHandles| {
+            let working = work(handles);
             async move {
                 let _or_too_late = reply.send(working.await);
             }
@@ -57,7 +57,7 @@ impl RoomCalls {
     /// as when a node is lost before the upgrade is finalized.
     pub async fn has_level(&self, level: Level, request: impl Future<Output = ()>) -> bool {
         let left = (heal_time() + GRACE).saturating_sub(turmoil::sim_elapsed().unwrap_or_default());
-        let is_old = move |rooms: Rooms| ready(rooms.image().require(level).is_err()).boxed();
+        let is_old = move |handles: NodeHandles| ready(handles.image().require(level).is_err()).boxed();
         if timeout(left, request).await.is_ok() {
             return true;
         }
@@ -70,10 +70,10 @@ impl RoomCalls {
 /// The request for `fault`, or `None` if it is no operator's action. `nth` looks up a partition by its number.
 pub fn work(
     fault: &Fault,
-    rooms: Rooms,
+    handles: NodeHandles,
     nth: impl Fn(u32) -> Option<(String, PartitionIndex)>,
 ) -> Option<BoxFuture<'static, ()>> {
-    let cluster = ClusterAdmin::node(rooms.cluster.clone());
+    let cluster = ClusterAdmin::node(handles.cluster.clone());
     let asked = match *fault {
         Fault::Rebalance => async move { cluster.rebalance(false).await.map(drop) }.boxed(),
         Fault::Relocate { nth: number, ref to } => {
@@ -89,17 +89,17 @@ pub fn work(
         Fault::Halt => steer_all(cluster, OperationState::Paused).boxed(),
         Fault::GoOn => steer_all(cluster, OperationState::Running).boxed(),
         Fault::Cancel => steer_all(cluster, OperationState::Cancelled).boxed(),
-        Fault::Finalize => finalize(rooms).boxed(),
+        Fault::Finalize => finalize(handles).boxed(),
         _ => return None,
     };
     Some(asked.map(|_done_or_not| ()).boxed())
 }
 
 /// Refused while a node may not know the newest level.
-async fn finalize(rooms: Rooms) -> Result<(), NotBegun> {
+async fn finalize(handles: NodeHandles) -> Result<(), NotBegun> {
     let set = BTreeMap::from([(STORAGE_VERSION.name.to_owned(), STORAGE_VERSION.max)]);
     let _raised_or_not =
-        rooms.cluster.metadata().change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await;
+        handles.cluster.metadata().change_features(&Caller::owner(), FeatureChange { set, dry_run: false }).await;
     Ok(())
 }
 
@@ -114,14 +114,14 @@ async fn steer_all(cluster: ClusterAdmin, to: OperationState) -> Result<(), NotB
 }
 
 /// The next request that returns a healed cluster to normal service, if one is needed.
-pub fn put_in_order(at: Duration, rooms: Rooms) -> Option<BoxFuture<'static, ()>> {
-    let image = rooms.image();
+pub fn put_in_order(at: Duration, handles: NodeHandles) -> Option<BoxFuture<'static, ()>> {
+    let image = handles.image();
     if image.open_operations().any(|operation| operation.state == OperationState::Paused) {
-        return work(&Fault::GoOn, rooms, |_| None);
+        return work(&Fault::GoOn, handles, |_| None);
     }
     if image.feature(STORAGE_VERSION) < STORAGE_VERSION.max {
-        return work(&Fault::Finalize, rooms, |_| None);
+        return work(&Fault::Finalize, handles, |_| None);
     }
     let out_of_service = *image.duties.keys().next().filter(|_| at >= operations_deadline())?;
-    work(&Fault::Recommission { node: out_of_service.0 }, rooms, |_| None)
+    work(&Fault::Recommission { node: out_of_service.0 }, handles, |_| None)
 }

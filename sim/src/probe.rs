@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use crate::checker::committed_stays::CommittedStays;
 use crate::checker::leader_per_term::{self, LeaderPerTerm};
@@ -152,7 +152,7 @@ impl Probe {
             self.next_round = at + ROUND;
         }
         for view in views {
-            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
                 for violation in self.see(at, round && view.state == State::Up, view.node, &group, disks, views) {
                     history.violate(at, violation);
                 }
@@ -162,7 +162,7 @@ impl Probe {
             self.look_sleepers(at, views, history);
         }
         if at < heal_time() + GRACE
-            && views.iter().any(|view| view.rooms.is_none() && !self.damaged.contains(&view.node))
+            && views.iter().any(|view| view.handles.is_none() && !self.damaged.contains(&view.node))
         {
             self.last_start = at;
         }
@@ -183,7 +183,7 @@ impl Probe {
         let runs = |node: u32| views.iter().any(|view| view.node == node && view.state == State::Up);
         let mut groups: BTreeMap<GroupId, Vec<Sleeper>> = BTreeMap::new();
         for view in views.iter().filter(|view| view.state == State::Up) {
-            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
                 let observation = self.observations.get_mut(&(view.node, group.id())).expect("the round has seen it");
                 let asleep = observation.mark.asleep;
                 let gone = asleep.map(|(leader, _)| leader.node().0).filter(|leader| !runs(*leader));
@@ -268,7 +268,7 @@ impl Probe {
         news.into_iter().for_each(|news| history.count(news.name()));
         // After all nodes were down, every image may be stale until the controller has a leader that has applied its
         // log. A stale image may list a replica that was rightly wiped.
-        if !views.iter().filter_map(|view| view.rooms.as_ref()).any(knows_everything) {
+        if !views.iter().filter_map(|view| view.handles.as_ref()).any(knows_everything) {
             return;
         }
         let (violations, news) = self.replicas.look(&image, &led, holds);
@@ -281,14 +281,14 @@ impl Probe {
     fn compare_coordinators(&mut self, at: Duration, views: &[View], history: &mut History) {
         if self.damaged.is_empty() {
             for difference in
-                views.iter().flat_map(|view| &view.rooms).flat_map(|rooms| rooms.cluster.digests().differences())
+                views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.digests().differences())
             {
                 history.violate(at, format!("S6 ReplicasIdentical: a node reports that {difference}"));
             }
         }
 
         for view in views.iter().filter(|view| view.state == State::Up && !self.damaged.contains(&view.node)) {
-            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
                 let digest = group.coordinator(|machine| crc32c::crc32c(format!("{machine:?}").as_bytes()));
                 let Some(digest) = digest else { continue };
                 let applied = *group.applied().borrow();
@@ -329,7 +329,7 @@ impl Probe {
             groups.insert(group, Replicas { placed, running: BTreeMap::new(), due });
         }
         for view in views.iter().filter(|view| well(&view.node)) {
-            for group in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
+            for group in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
                 let is_new = |since: &BTreeSet<u32>| !since.contains(&view.node);
                 if settled.placed.get(&group.id()).is_some_and(is_new) {
                     continue;
@@ -500,8 +500,8 @@ fn fingerprint(machine: &PartitionMachine) -> u64 {
 
 /// Checks that no append is still in flight at the end of the run.
 fn look_bounded(at: Duration, views: &[View], history: &mut History) {
-    for (node, rooms) in views.iter().filter_map(|view| Some((view.node, view.rooms.as_ref()?))) {
-        let bytes = rooms.cluster.replicas().admitted_bytes();
+    for (node, handles) in views.iter().filter_map(|view| Some((view.node, view.handles.as_ref()?))) {
+        let bytes = handles.cluster.replicas().admitted_bytes();
         if bytes > 0 {
             history
                 .violate(at, format!("L2 OperationsEnd: {bytes} bytes of appends are still under way on node {node}"));
@@ -510,8 +510,8 @@ fn look_bounded(at: Duration, views: &[View], history: &mut History) {
 }
 
 /// Whether a node leads the controller and has applied all that was ever committed.
-fn knows_everything(rooms: &Rooms) -> bool {
-    rooms.cluster.replicas().rafts().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
+fn knows_everything(handles: &NodeHandles) -> bool {
+    handles.cluster.replicas().rafts().iter().any(|group| group.id() == GroupId::CONTROLLER && group.knows_end())
 }
 
 /// Records the final state of the topics that admins worked on, as one last operation on each.
@@ -533,7 +533,8 @@ fn describe_topics(at: Duration, views: &[View], history: &mut History) {
 /// Each group as its leader with the newest term sees it.
 fn led(views: &[View]) -> BTreeMap<GroupId, Led> {
     let mut led: BTreeMap<GroupId, Led> = BTreeMap::new();
-    for group in views.iter().filter_map(|view| view.rooms.as_ref()).flat_map(|rooms| rooms.cluster.replicas().rafts())
+    for group in
+        views.iter().filter_map(|view| view.handles.as_ref()).flat_map(|handles| handles.cluster.replicas().rafts())
     {
         let mark = group.mark();
         if mark.is_leader && led.get(&group.id()).is_none_or(|known| known.term < mark.term) {
@@ -544,8 +545,8 @@ fn led(views: &[View]) -> BTreeMap<GroupId, Led> {
 }
 
 fn newest_image(views: &[View]) -> Option<Arc<Image>> {
-    let members = views.iter().filter_map(|view| view.rooms.as_ref());
-    members.map(|rooms| rooms.image()).max_by_key(|image| image.version)
+    let members = views.iter().filter_map(|view| view.handles.as_ref());
+    members.map(|handles| handles.image()).max_by_key(|image| image.version)
 }
 
 /// The nodes of each group, by the newest metadata among `views`. The controller's nodes come from its membership.
@@ -555,7 +556,7 @@ fn placed(views: &[View]) -> BTreeMap<GroupId, BTreeSet<u32>> {
     let mut placed: BTreeMap<GroupId, BTreeSet<u32>> =
         partitions.map(|partition| (partition.group, partition.nodes().iter().map(|node| node.0).collect())).collect();
     let controllers =
-        views.iter().filter_map(|view| view.rooms.as_ref()).flat_map(|rooms| rooms.cluster.replicas().rafts());
+        views.iter().filter_map(|view| view.handles.as_ref()).flat_map(|handles| handles.cluster.replicas().rafts());
     let members = controllers
         .filter(|group| group.id() == GroupId::CONTROLLER)
         .max_by_key(|group| group.mark().committed)

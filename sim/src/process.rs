@@ -11,7 +11,7 @@ use node_base::config::{Config, Extras};
 use node_base::seams::Seams;
 use node_server::Node;
 use node_services::Doors;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
@@ -42,7 +42,7 @@ const ORDERS: usize = 16;
 pub struct Process {
     runtime: Runtime,
     main: JoinHandle<Result<(), String>>,
-    rooms: Arc<Mutex<Option<Rooms>>>,
+    handles: Arc<Mutex<Option<NodeHandles>>>,
     orders: mpsc::Sender<Order>,
     started: Instant,
     /// How long it has run, on its own clock.
@@ -54,11 +54,11 @@ impl Process {
     pub fn start(config: Config, extras: Extras, seams: Seams) -> Self {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
-        let rooms: Arc<Mutex<Option<Rooms>>> = Arc::default();
+        let handles: Arc<Mutex<Option<NodeHandles>>> = Arc::default();
         let (orders, told) = mpsc::channel(ORDERS);
-        let main = runtime.spawn(run(config, extras, seams, rooms.clone(), told));
+        let main = runtime.spawn(run(config, extras, seams, handles.clone(), told));
         let started = runtime.block_on(async { Instant::now() });
-        Self { runtime, main, rooms, orders, started, elapsed: Duration::ZERO }
+        Self { runtime, main, handles, orders, started, elapsed: Duration::ZERO }
     }
 
     /// Runs the process for `passed` on its own clock. Timers count whole milliseconds; the remainder carries over.
@@ -87,8 +87,8 @@ impl Process {
     }
 
     /// The node's rooms, once it has started. The simulation only reads them.
-    pub fn rooms(&self) -> Option<Rooms> {
-        self.rooms.lock().clone()
+    pub fn handles(&self) -> Option<NodeHandles> {
+        self.handles.lock().clone()
     }
 
     /// The runtime, whose clock is the process's.
@@ -105,7 +105,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        *self.rooms.lock() = None;
+        *self.handles.lock() = None;
     }
 }
 
@@ -113,11 +113,11 @@ async fn run(
     config: Config,
     extras: Extras,
     seams: Seams,
-    rooms: Arc<Mutex<Option<Rooms>>>,
+    handles: Arc<Mutex<Option<NodeHandles>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
     let mut node = Node::start(config, extras, seams, DOORS).await.map_err(|error| error.to_string())?;
-    *rooms.lock() = Some(node.rooms().clone());
+    *handles.lock() = Some(node.handles().clone());
     let ended = loop {
         tokio::select! { biased;
             error = node.failed() => break Err(error.to_string()),

@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use node_base::seams::formats::Formats;
 use node_cluster::access::Permit;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use crate::administrator::Administrator;
 use crate::archiving::{ArchiveOperator, Scene};
@@ -191,9 +191,9 @@ impl World {
                 }
             }
             if let Ok(call) = calls.try_recv()
-                && let Some((node, rooms)) = self.running()
+                && let Some((node, handles)) = self.running()
             {
-                self.machine(node).spawn(call(rooms));
+                self.machine(node).spawn(call(handles));
             }
             self.put_in_order();
             let stepped = self.step();
@@ -388,9 +388,9 @@ impl World {
 
     fn end_raft(&mut self, node: u32, nth: u32) -> bool {
         let Some(wanted) = self.group(nth) else { return false };
-        let rooms = self.views().into_iter().find(|view| view.node == node).and_then(|view| view.rooms);
+        let handles = self.views().into_iter().find(|view| view.node == node).and_then(|view| view.handles);
         let raft =
-            rooms.and_then(|rooms| rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == wanted));
+            handles.and_then(|handles| handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == wanted));
         raft.is_some_and(|raft| self.machine(node).spawn(async move { raft.halt().await }))
     }
 
@@ -400,7 +400,7 @@ impl World {
         let leads = |raft: &raft::Group| Some(raft.id()) == wanted && raft.status_now().is_leader;
         let leaders = self.views().into_iter().filter(|view| view.state == State::Up && view.node != to);
         let leader = leaders
-            .filter_map(|view| Some((view.node, view.rooms?.cluster.replicas().rafts().into_iter().find(leads)?)))
+            .filter_map(|view| Some((view.node, view.handles?.cluster.replicas().rafts().into_iter().find(leads)?)))
             .next();
         leader.is_some_and(|(node, raft)| {
             self.machine(node).spawn(async move {
@@ -413,20 +413,20 @@ impl World {
     fn move_replicas(&mut self, nth: u32, to: &[u32]) -> bool {
         let Some(group) = self.nth_group(nth) else { return false };
         let up = self.views().into_iter().filter(|view| view.state == State::Up);
-        let asked = up.filter_map(|view| Some((view.node, view.rooms?))).find_map(|(node, rooms)| {
-            let image = rooms.image();
+        let asked = up.filter_map(|view| Some((view.node, view.handles?))).find_map(|(node, handles)| {
+            let image = handles.image();
             let (topic, index) = image.partition_of_group(group)?;
             let to = match to {
                 [] => Wanted::Before,
                 nodes => Wanted::On(nodes.iter().copied().map(NodeId).collect()),
             };
             let change = ReplicaChange { topic: topic.name.clone(), index, revision: None, to };
-            Some((node, rooms, change))
+            Some((node, handles, change))
         });
-        asked.is_some_and(|(node, rooms, change)| {
+        asked.is_some_and(|(node, handles, change)| {
             let what = Placing::AlterReplicas(AlterReplicas { changes: vec![change], may_change_count: true });
             self.machine(node).spawn(async move {
-                let _done_or_not = rooms
+                let _done_or_not = handles
                     .cluster
                     .metadata()
                     .control(Permit::node(Command::Place { terms: Terms::default(), what }))
@@ -437,13 +437,13 @@ impl World {
 
     /// Sends an operator's request to any running node.
     fn operate(&mut self, fault: &Fault) -> bool {
-        let Some((node, rooms)) = self.running() else { return false };
-        let image = rooms.image();
+        let Some((node, handles)) = self.running() else { return false };
+        let image = handles.image();
         let nth = |number| {
             let (topic, index) = image.partition_of_group(self.nth_group(number)?)?;
             Some((topic.name.clone(), index))
         };
-        operator::work(fault, rooms, nth).is_some_and(|work| self.machine(node).spawn(work))
+        operator::work(fault, handles, nth).is_some_and(|work| self.machine(node).spawn(work))
     }
 
     /// After healing, lets an operator take one step per second towards normal service.
@@ -452,16 +452,16 @@ impl World {
             return;
         }
         self.next_order = self.now() + ORDER;
-        let Some((node, rooms)) = self.running() else { return };
-        if let Some(work) = operator::put_in_order(self.now(), rooms) {
+        let Some((node, handles)) = self.running() else { return };
+        if let Some(work) = operator::put_in_order(self.now(), handles) {
             self.machine(node).spawn(work);
         }
     }
 
     /// A running node, chosen by the current time.
-    fn running(&self) -> Option<(u32, Rooms)> {
+    fn running(&self) -> Option<(u32, NodeHandles)> {
         let up = self.views().into_iter().filter(|view| view.state == State::Up);
-        let up: Vec<_> = up.filter_map(|view| Some((view.node, view.rooms?))).collect();
+        let up: Vec<_> = up.filter_map(|view| Some((view.node, view.handles?))).collect();
         let turn = self.now().as_millis() as usize % up.len().max(1);
         up.into_iter().nth(turn)
     }
@@ -473,7 +473,7 @@ impl World {
 
     /// The group of the `nth` partition of all topics, counted from 1, and round again if a run has fewer.
     fn nth_group(&self, nth: u32) -> Option<GroupId> {
-        let images = self.views().into_iter().filter_map(|view| Some(view.rooms?.image()));
+        let images = self.views().into_iter().filter_map(|view| Some(view.handles?.image()));
         let image = images.max_by_key(|image| image.version)?;
         let groups = image.topics.values().flat_map(|topic| topic.partitions.iter().map(|partition| partition.group));
         let groups: BTreeSet<GroupId> = groups.collect();

@@ -7,7 +7,7 @@ use model::controller::security::{ANY, Acl, Asker, Authorization, Kind, Operatio
 use model::controller::topology::DEFAULT_VHOST;
 use node_cluster::access::Caller;
 use node_cluster::{Decision, MissingRight};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -88,8 +88,8 @@ pub struct Question {
     responses((status = 200, description = "The ACLs, sorted by resource", body = Vec<AclEntry>),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<AclEntry>> {
-    Json(rooms.image().security().rules.acls().iter().map(|acl| Acl::clone(acl).into()).collect())
+pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<AclEntry>> {
+    Json(handles.image().security().rules.acls().iter().map(|acl| Acl::clone(acl).into()).collect())
 }
 
 /// Adds ACLs; an ACL that already exists is not an error
@@ -98,7 +98,7 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<AclEntry>> {
         (status = "default", description = "The error of the first rejected ACL; the other changes are still applied",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn add(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(acls): InBody<Vec<AclEntry>>,
 ) -> Result<Json<Changed>, Problem> {
@@ -106,7 +106,7 @@ pub async fn add(
         if acl.kind == Kind::Vhost { SecurityChange::AddStreamsAcl(acl) } else { SecurityChange::AddAcl(acl) }
     };
     let changes = acls.into_iter().map(Acl::from).map(adding).collect();
-    Ok(Json(Changed { lagging: rooms.cluster.security().secure_all(&caller, changes).await? }))
+    Ok(Json(Changed { lagging: handles.cluster.security().secure_all(&caller, changes).await? }))
 }
 
 /// Removes ACLs; connected clients lose the access that only these ACLs allowed
@@ -115,12 +115,12 @@ pub async fn add(
         (status = "default", description = "The error of the first rejected ACL; the other changes are still applied",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn remove(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(acls): InBody<Vec<AclEntry>>,
 ) -> Result<Json<Changed>, Problem> {
     let changes = acls.into_iter().map(|acl| SecurityChange::RemoveAcl(acl.into())).collect();
-    Ok(Json(Changed { lagging: rooms.cluster.security().secure_all(&caller, changes).await? }))
+    Ok(Json(Changed { lagging: handles.cluster.security().secure_all(&caller, changes).await? }))
 }
 
 /// Sets the authorization mode
@@ -129,11 +129,13 @@ pub async fn remove(
         (status = "default", description = "With status 409, `causes` lists the requests that would be denied",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn set_mode(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Mode>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.security().set_authorization(&caller, wanted.mode, wanted.force).await? }))
+    Ok(Json(Changed {
+        lagging: handles.cluster.security().set_authorization(&caller, wanted.mode, wanted.force).await?,
+    }))
 }
 
 /// Lists the permissions that clients have needed and do not have, with the commands that add them
@@ -144,8 +146,8 @@ pub async fn set_mode(
         headers(("flotilla-incomplete" = String, description = "Names the nodes that do not respond, if any"))),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn missing(State(rooms): State<Rooms>) -> GatheredJson<MissingRight> {
-    GatheredJson(rooms.cluster.security().missing_rights().await)
+pub async fn missing(State(handles): State<NodeHandles>) -> GatheredJson<MissingRight> {
+    GatheredJson(handles.cluster.security().missing_rights().await)
 }
 
 /// Checks whether a user may perform an operation when authorization is enabled, and explains the decision
@@ -153,14 +155,14 @@ pub async fn missing(State(rooms): State<Rooms>) -> GatheredJson<MissingRight> {
     responses((status = 200, description = "The decision", body = Decision),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn check(State(rooms): State<Rooms>, InQuery(asked): InQuery<Question>) -> Json<Decision> {
+pub async fn check(State(handles): State<NodeHandles>, InQuery(asked): InQuery<Question>) -> Json<Decision> {
     let resource = Resource::named(
         asked.kind,
         asked.name.as_deref().unwrap_or_default(),
         asked.vhost.as_deref().unwrap_or(DEFAULT_VHOST),
         asked.key.as_deref(),
     );
-    Json(rooms.cluster.security().decide(Asker { user: &asked.user, address: asked.host }, asked.operation, resource))
+    Json(handles.cluster.security().decide(Asker { user: &asked.user, address: asked.host }, asked.operation, resource))
 }
 
 impl From<AclEntry> for Acl {

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use node_archive::{ArchiveStatus, ArchiverError, RoundTicket};
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use utoipa::ToSchema;
@@ -41,8 +41,8 @@ impl From<ArchiverError> for Problem {
 /// Returns the status and age of the archive (the continuous backup)
 #[utoipa::path(get, path = "/v1/archive", tag = "backups", operation_id = "describe_archive",
     responses((status = 200, description = "The state of the archive", body = ArchiveStatus)))]
-pub async fn status(State(rooms): State<Rooms>) -> Json<ArchiveStatus> {
-    Json(rooms.archiver.status().await)
+pub async fn status(State(handles): State<NodeHandles>) -> Json<ArchiveStatus> {
+    Json(handles.archiver.status().await)
 }
 
 /// Enables the archive or changes its schedule, after each running node with an archive location has tested it
@@ -52,14 +52,14 @@ pub async fn status(State(rooms): State<Rooms>) -> Json<ArchiveStatus> {
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn on(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<ArchiveSchedule>,
 ) -> Result<Json<ArchiveStatus>, Problem> {
     let every = wanted.every_ms.map(Duration::from_millis);
     let keep = wanted.keep_ms.map(Duration::from_millis);
-    rooms.archiver.on(&caller, every, keep).await?;
-    Ok(Json(rooms.archiver.status().await))
+    handles.archiver.on(&caller, every, keep).await?;
+    Ok(Json(handles.archiver.status().await))
 }
 
 /// Disables the archive and keeps the existing recovery points
@@ -69,12 +69,12 @@ pub async fn on(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn off(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<ArchiveStatus>, Problem> {
-    rooms.archiver.off(&caller).await?;
-    Ok(Json(rooms.archiver.status().await))
+    handles.archiver.off(&caller).await?;
+    Ok(Json(handles.archiver.status().await))
 }
 
 /// Requests a full backup that starts a new generation of the archive, and returns without waiting for it
@@ -85,11 +85,11 @@ pub async fn off(
         (status = "default", description = "The archive is disabled, or no node can upload it", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn renew(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<RoundTicket>, Problem> {
-    Ok(Json(rooms.archiver.renew(&caller).await?))
+    Ok(Json(handles.archiver.renew(&caller).await?))
 }
 
 /// Requests a recovery point that contains all writes acknowledged so far, and returns without waiting for it
@@ -99,9 +99,9 @@ pub async fn renew(
         (status = "default", description = "The archive is disabled, or no node can upload it", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn now(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<RoundTicket>, Problem> {
-    Ok(Json(rooms.archiver.now(&caller).await?))
+    Ok(Json(handles.archiver.now(&caller).await?))
 }

@@ -6,7 +6,7 @@ use axum::{Extension, Json};
 use model::GroupId;
 use node_archive::backup::{BackupError, Indexes, NodeCut};
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -35,12 +35,12 @@ impl From<BackupError> for Problem {
         (status = "default", description = "The backup did not start", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn pause(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(id): InPath<u64>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<Value>, Problem> {
-    rooms.backups.pause(&caller, id).await?;
+    handles.backups.pause(&caller, id).await?;
     Ok(Json(json!({})))
 }
 
@@ -51,11 +51,11 @@ pub async fn pause(
         (status = "default", description = "The pause had already ended", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn resume(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(id): InPath<u64>,
     _: InBody<IgnoredAny>,
 ) -> Result<Json<NodeCut>, Problem> {
-    Ok(Json(rooms.backups.resume(id).await?))
+    Ok(Json(handles.backups.resume(id).await?))
 }
 
 /// Continues a backup from this node's replica when the original replica has become unavailable
@@ -67,11 +67,11 @@ pub async fn resume(
         body = Indexes),
         (status = "default", description = "The node lacks some of the entries", body = Problem, content_type = "application/problem+json")))]
 pub async fn stand_in(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath((id, group)): InPath<(u64, u32)>,
     InBody(wanted): InBody<Indexes>,
 ) -> Result<Json<Indexes>, Problem> {
-    Ok(Json(rooms.backups.stand_in(id, GroupId(group), wanted)?))
+    Ok(Json(handles.backups.stand_in(id, GroupId(group), wanted)?))
 }
 
 /// Reads part of a replica as it was during the pause
@@ -82,11 +82,11 @@ pub async fn stand_in(
     responses((status = 200, description = "One or more whole frames of the copy", content_type = "application/octet-stream"),
         (status = "default", description = "The replica cannot be read", body = Problem, content_type = "application/problem+json")))]
 pub async fn read(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath((id, group, index)): InPath<(u64, u32, u64)>,
 ) -> Result<Vec<u8>, Problem> {
-    Ok(rooms.backups.read(&caller, id, GroupId(group), index).await?)
+    Ok(handles.backups.read(&caller, id, GroupId(group), index).await?)
 }
 
 /// Ends a backup, so that retention frees disk space again
@@ -94,7 +94,7 @@ pub async fn read(
     params(("id" = u64, Path, description = "The backup id from the pause request")),
     responses((status = 200, description = "The node has released the data that it kept for the backup",
         body = Object)))]
-pub async fn end(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Json<Value> {
-    rooms.backups.end(id);
+pub async fn end(State(handles): State<NodeHandles>, InPath(id): InPath<u64>) -> Json<Value> {
+    handles.backups.end(id);
     Json(json!({}))
 }

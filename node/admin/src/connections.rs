@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use node_cluster::access::Caller;
 use node_cluster::{ClientReport, ClientScope};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -27,11 +27,11 @@ pub struct Protocols {
         headers(("flotilla-incomplete" = String,
             description = "Names the nodes whose connections are missing, if any")))))]
 pub async fn connections(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InQuery(wanted): InQuery<Protocols>,
 ) -> GatheredJson<ClientReport> {
     let scope = if wanted.all == Some(true) { ClientScope::All } else { ClientScope::Amqp };
-    GatheredJson(rooms.cluster.connections().gather_clients(scope).await)
+    GatheredJson(handles.cluster.connections().gather_clients(scope).await)
 }
 
 /// Closes a client's connection, of any protocol and on any node
@@ -40,11 +40,11 @@ pub async fn connections(
         (status = "default", description = "The connection was not found on any responding node", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn close_connection(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
 ) -> Result<Json<Nothing>, Problem> {
-    let cluster = rooms.cluster.operated_by(&caller)?;
+    let cluster = handles.cluster.operated_by(&caller)?;
     if !cluster.close_client(&name).await {
         return Err(Problem::not_found(format!("connection '{name}' was not found on any reachable node")));
     }

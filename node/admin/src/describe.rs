@@ -3,15 +3,15 @@
 use axum::Json;
 use axum::extract::State;
 use node_cluster::{GroupReport, NodeReport, PartitionReport};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use super::problem::Problem;
 use super::views;
 
 /// Returns a summary of the cluster
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, description = "The cluster as this node sees it", body = views::Cluster)))]
-pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
-    Json(views::cluster(&rooms))
+pub async fn cluster(State(handles): State<NodeHandles>) -> Json<views::Cluster> {
+    Json(views::cluster(&handles))
 }
 
 /// Returns the number of Redis strings, and how much of their size limit is used
@@ -19,8 +19,8 @@ pub async fn cluster(State(rooms): State<Rooms>) -> Json<views::Cluster> {
     description = "The statistics, which are all 0 if no string was ever set", body = views::Strings),
     (status = "default", description = "The leader of the Redis strings log does not respond", body = Problem,
         content_type = "application/problem+json")))]
-pub async fn strings(State(rooms): State<Rooms>) -> Result<Json<views::Strings>, Problem> {
-    let state = rooms.queues.streams().strings_state().await?.unwrap_or_default();
+pub async fn strings(State(handles): State<NodeHandles>) -> Result<Json<views::Strings>, Problem> {
+    let state = handles.queues.streams().strings_state().await?.unwrap_or_default();
     Ok(Json(views::Strings {
         keys: state.keys,
         bytes: state.bytes,
@@ -31,25 +31,25 @@ pub async fn strings(State(rooms): State<Rooms>) -> Result<Json<views::Strings>,
 
 /// Lists the nodes with their version, uptime, disk and memory
 #[utoipa::path(get, path = "/v1/nodes", tag = "nodes", responses((status = 200, description = "The nodes, sorted by id", body = Vec<NodeReport>)))]
-pub async fn nodes(State(rooms): State<Rooms>) -> Json<Vec<NodeReport>> {
-    Json(rooms.cluster.nodes().list_with_state().await)
+pub async fn nodes(State(handles): State<NodeHandles>) -> Json<Vec<NodeReport>> {
+    Json(handles.cluster.nodes().list_with_state().await)
 }
 
 /// Lists the partition replicas on this node
 #[utoipa::path(get, path = "/v1/partitions", tag = "topics", responses((status = 200,
     description = "The replicas, with their disk usage and the reason for it", body = Vec<PartitionReport>)))]
-pub async fn partitions(State(rooms): State<Rooms>) -> Json<Vec<PartitionReport>> {
-    Json(rooms.cluster.replicas().partitions())
+pub async fn partitions(State(handles): State<NodeHandles>) -> Json<Vec<PartitionReport>> {
+    Json(handles.cluster.replicas().partitions())
 }
 
 /// Lists the Raft groups of this node
 #[utoipa::path(get, path = "/v1/rafts", tag = "nodes", responses((status = 200, description = "The Raft groups, the controller's first", body = Vec<GroupReport>)))]
-pub async fn rafts(State(rooms): State<Rooms>) -> Json<Vec<GroupReport>> {
-    Json(rooms.cluster.replicas().groups())
+pub async fn rafts(State(handles): State<NodeHandles>) -> Json<Vec<GroupReport>> {
+    Json(handles.cluster.replicas().groups())
 }
 
 /// Lists the topics with the leader of each partition
 #[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, description = "The topics, sorted by name", body = Vec<views::TopicView>)))]
-pub async fn topics(State(rooms): State<Rooms>) -> Json<Vec<views::TopicView>> {
-    Json(views::topics(&rooms))
+pub async fn topics(State(handles): State<NodeHandles>) -> Json<Vec<views::TopicView>> {
+    Json(views::topics(&handles))
 }

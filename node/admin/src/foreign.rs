@@ -8,7 +8,7 @@ use axum::http::uri::{Authority, Uri};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use super::management::ApiError;
 use super::problem::Problem;
@@ -16,8 +16,8 @@ use super::problem::Problem;
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Answers 403 to a request that another site's page may have sent.
-pub async fn refuse(State(rooms): State<Rooms>, request: Request, next: Next) -> Response {
-    let config = rooms.config();
+pub async fn refuse(State(handles): State<NodeHandles>, request: Request, next: Next) -> Response {
+    let config = handles.config();
     let is_loopback = config.listeners.admin.bind.ip().to_canonical().is_loopback();
     let names = Names { is_loopback, hosts: &config.admin_hosts };
     match names.check(request.method(), request.uri(), request.headers()) {

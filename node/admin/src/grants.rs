@@ -4,7 +4,7 @@ use axum::{Extension, Json};
 use model::controller::security::{Grant, GrantPlace, SecurityChange};
 use model::controller::topology::DEFAULT_VHOST;
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -42,7 +42,7 @@ impl GrantEntry {
     responses((status = 200, description = "The grants, sorted by user and virtual host", body = Vec<GrantEntry>),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<GrantEntry>> {
+pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<GrantEntry>> {
     let entry = |Grant { place, configure, write, read }| GrantEntry {
         configure: place.exchange.is_none().then_some(configure),
         user: place.user,
@@ -51,7 +51,7 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<GrantEntry>> {
         write: Some(write),
         read: Some(read),
     };
-    Json(rooms.image().security().rules.grants().iter().map(|grant| entry(Grant::clone(grant))).collect())
+    Json(handles.image().security().rules.grants().iter().map(|grant| entry(Grant::clone(grant))).collect())
 }
 
 /// Sets a grant's expressions; omitted expressions do not change, or are empty in a new grant
@@ -61,7 +61,7 @@ pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<GrantEntry>> {
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn set(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<GrantEntry>,
 ) -> Result<Json<Changed>, Problem> {
@@ -72,7 +72,7 @@ pub async fn set(
     }
     // An old image would bring back an expression that was revoked.
     let image =
-        rooms.confirmed_image().await.ok_or_else(|| Problem::unavailable("the controller is not responding"))?;
+        handles.confirmed_image().await.ok_or_else(|| Problem::unavailable("the controller is not responding"))?;
     let place = wanted.place();
     let before =
         image.security().rules.grant(&place.user, &place.vhost, place.exchange.as_deref()).cloned().unwrap_or_default();
@@ -83,7 +83,9 @@ pub async fn set(
         write: wanted.write.unwrap_or_else(|| before.write.clone()),
         read: wanted.read.unwrap_or_else(|| before.read.clone()),
     };
-    Ok(Json(Changed { lagging: rooms.cluster.security().secure_one(&caller, SecurityChange::PutGrant(grant)).await? }))
+    Ok(Json(Changed {
+        lagging: handles.cluster.security().secure_one(&caller, SecurityChange::PutGrant(grant)).await?,
+    }))
 }
 
 /// Removes an entire grant; connected clients lose the access that it allowed
@@ -93,11 +95,11 @@ pub async fn set(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn remove(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(grant): InBody<GrantEntry>,
 ) -> Result<Json<Changed>, Problem> {
     Ok(Json(Changed {
-        lagging: rooms.cluster.security().secure_one(&caller, SecurityChange::RemoveGrant(grant.place())).await?,
+        lagging: handles.cluster.security().secure_one(&caller, SecurityChange::RemoveGrant(grant.place())).await?,
     }))
 }

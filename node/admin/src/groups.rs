@@ -8,7 +8,7 @@ use node_base::config::units::Whence;
 use node_cluster::SettingChanged;
 use node_cluster::access::{Caller, Delete, GroupName, Read};
 use node_groups::{ConsumerGroup, NotChanged, OffsetMove, Rebalanced, Reset, ShownGroup};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -35,8 +35,8 @@ pub struct GroupReset {
     dry_run: bool,
 }
 
-pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> {
-    match rooms.groups.consumer_group(group).await {
+pub async fn find(handles: &NodeHandles, group: &str) -> Result<ConsumerGroup, Problem> {
+    match handles.groups.consumer_group(group).await {
         Ok(Some(found)) => Ok(found),
         Ok(None) => Err(Problem::not_found(format!("there is no group \"{group}\""))),
         Err(error) => {
@@ -49,8 +49,8 @@ pub async fn find(rooms: &Rooms, group: &str) -> Result<ConsumerGroup, Problem> 
 #[utoipa::path(get, path = "/v1/groups", tag = "groups", responses((status = 200,
     description = "The groups of the coordinators that respond, sorted by id", body = Vec<ShownGroup>,
     headers(("flotilla-incomplete" = String, description = "Present if groups may be missing; contains the reason")))))]
-pub async fn list(State(rooms): State<Rooms>) -> GatheredJson<ShownGroup> {
-    let Gathered { rows, lacks } = rooms.groups.gather_groups().await;
+pub async fn list(State(handles): State<NodeHandles>) -> GatheredJson<ShownGroup> {
+    let Gathered { rows, lacks } = handles.groups.gather_groups().await;
     GatheredJson(Gathered { rows: rows.into_iter().map(ShownGroup::from).collect(), lacks })
 }
 
@@ -60,13 +60,13 @@ pub async fn list(State(rooms): State<Rooms>) -> GatheredJson<ShownGroup> {
         (status = "default", description = "There is no such group, or its coordinator does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn describe(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
 ) -> Result<Json<ShownGroup>, Problem> {
-    let mut shown = ShownGroup::from(find(&rooms, &group).await?);
+    let mut shown = ShownGroup::from(find(&handles, &group).await?);
     if shown.group.is_share() {
-        shown.configs = rooms.shares.group_configs(&caller, &group);
+        shown.configs = handles.shares.group_configs(&caller, &group);
     }
     Ok(Json(shown))
 }
@@ -77,13 +77,13 @@ pub async fn describe(
     responses((status = 200, description = "The rebalance has started, or the dry run has passed", body = Rebalanced),
         (status = "default", description = "There is no such group, or it has no members", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Rebalanced>, Problem> {
-    let group = rooms.access.authorize(&caller, Read, GroupName(&group))?;
-    Ok(Json(rooms.groups.rebalance_group(group, trial.dry_run).await?))
+    let group = handles.access.authorize(&caller, Read, GroupName(&group))?;
+    Ok(Json(handles.groups.rebalance_group(group, trial.dry_run).await?))
 }
 
 /// Changes a group's configs; the group does not have to exist yet
@@ -93,12 +93,12 @@ pub async fn rebalance(
         (status = "default", description = "A key or a value is rejected; nothing is changed", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn change_group_configs(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(change): InBody<TopicConfigsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
-    change.apply(&rooms, &caller, ConfigResource::Group(group)).await
+    change.apply(&handles, &caller, ConfigResource::Group(group)).await
 }
 
 /// Resets the committed offsets of a consumer group without members
@@ -109,17 +109,17 @@ pub async fn change_group_configs(
             description = "The group has members, the offset is past the end, or a requested resource does not exist",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn reset_group(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(wanted): InBody<GroupReset>,
 ) -> Result<Json<Vec<OffsetMove>>, Problem> {
     let GroupReset { position, topic, partitions, dry_run } = wanted;
-    let position =
-        Whence::parse(&position, rooms.clock().wall_ms()).map_err(|error| Problem::unprocessable(error.to_string()))?;
-    let topic = topic.map(|name| topics::find(&rooms, &name)).transpose()?;
+    let position = Whence::parse(&position, handles.clock().wall_ms())
+        .map_err(|error| Problem::unprocessable(error.to_string()))?;
+    let topic = topic.map(|name| topics::find(&handles, &name)).transpose()?;
     let reset = Reset { group: &group, topic: topic.as_deref(), partitions: &partitions, position, dry_run };
-    Ok(Json(rooms.shares.reset_group(&caller, reset).await?))
+    Ok(Json(handles.shares.reset_group(&caller, reset).await?))
 }
 
 /// Deletes a consumer group without members, and its committed offsets
@@ -128,13 +128,13 @@ pub async fn reset_group(
     responses((status = 200, description = "The group as it was before the deletion or the dry run", body = ShownGroup),
         (status = "default", description = "There is no such group, or it has members", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_group(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(group): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<ShownGroup>, Problem> {
-    let group = rooms.access.authorize(&caller, Delete, GroupName(&group))?;
-    Ok(Json(rooms.groups.delete_group(group, trial.dry_run).await?.into()))
+    let group = handles.access.authorize(&caller, Delete, GroupName(&group))?;
+    Ok(Json(handles.groups.delete_group(group, trial.dry_run).await?.into()))
 }
 
 impl From<NotChanged> for Problem {

@@ -6,7 +6,7 @@ use model::{GroupId, NodeId, PartitionIndex};
 use node_base::PartitionRef;
 use node_cluster::access::Caller;
 use node_cluster::{Quorum, TransferError, await_news};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -29,16 +29,16 @@ pub struct Successor {
     responses((status = 200, description = "The chosen node leads the partition", body = LedBy),
         (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
     // The partition may have just been created or moved through another node.
-    await_news(&rooms.cluster).await;
-    let topic = rooms.image().any_topic(&topic).map(|topic| topic.id).ok_or(TransferError::UnknownPartition)?;
+    await_news(&handles.cluster).await;
+    let topic = handles.image().any_topic(&topic).map(|topic| topic.id).ok_or(TransferError::UnknownPartition)?;
     let partition = PartitionRef { topic, index: PartitionIndex(partition) };
-    led_by(rooms.cluster.operated_by(&caller)?.transfer(partition, to.node).await)
+    led_by(handles.cluster.operated_by(&caller)?.transfer(partition, to.node).await)
 }
 
 /// Transfers the controller's leadership to another of its voters
@@ -46,14 +46,14 @@ pub async fn transfer(
     responses((status = 200, description = "The chosen node leads the controller", body = LedBy),
         (status = "default", description = "The leadership was not transferred", body = Problem, content_type = "application/problem+json")))]
 pub async fn transfer_controller(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(to): InBody<Successor>,
 ) -> Result<Json<LedBy>, Problem> {
     let Some(node) = to.node else {
         return Err(Problem::conflict("the controller has no preferred leader: specify a node"));
     };
-    led_by(rooms.cluster.operated_by(&caller)?.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
+    led_by(handles.cluster.operated_by(&caller)?.transfer_group(GroupId::CONTROLLER, node).await.map(|()| node))
 }
 
 /// A transfer to the current leader succeeds.
@@ -68,7 +68,7 @@ fn led_by(moved: Result<NodeId, TransferError>) -> Result<Json<LedBy>, Problem> 
 #[utoipa::path(get, path = "/v1/quorum", tag = "leaders",
     responses((status = 200, description = "The members, voters first", body = Quorum),
         (status = "default", description = "The controller has no leader", body = Problem, content_type = "application/problem+json")))]
-pub async fn quorum(State(rooms): State<Rooms>) -> Result<Json<Quorum>, Problem> {
-    let quorum = rooms.cluster.leaders().quorum(GroupId::CONTROLLER).await;
+pub async fn quorum(State(handles): State<NodeHandles>) -> Result<Json<Quorum>, Problem> {
+    let quorum = handles.cluster.leaders().quorum(GroupId::CONTROLLER).await;
     quorum.map(Json).map_err(|error| Problem::unavailable(error.to_string()))
 }

@@ -52,7 +52,7 @@ use futures::FutureExt;
 use node_base::seams::{Listener, Stop};
 use node_base::tasks::Task;
 use node_services::DoorContext;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 pub use gathered::INCOMPLETE;
 use listener::Peer;
@@ -68,9 +68,9 @@ pub use {
 };
 
 /// The admin port's entry of [`node_services::Doors`], given the routes of the console.
-pub fn door(context: DoorContext, console: Router<Rooms>) -> Task {
+pub fn door(context: DoorContext, console: Router<NodeHandles>) -> Task {
     Box::pin(async move {
-        if let Err(error) = serve(context.rooms, console, context.listener, context.stop).await {
+        if let Err(error) = serve(context.handles, console, context.listener, context.stop).await {
             tracing::error!(%error, "the admin listener failed");
         }
     })
@@ -81,16 +81,21 @@ pub fn door(context: DoorContext, console: Router<Rooms>) -> Task {
 ///
 /// # Errors
 /// The listener itself failed.
-pub async fn serve(rooms: Rooms, console: Router<Rooms>, listener: Box<dyn Listener>, stop: Stop) -> io::Result<()> {
-    let access = rooms.access.clone();
+pub async fn serve(
+    handles: NodeHandles,
+    console: Router<NodeHandles>,
+    listener: Box<dyn Listener>,
+    stop: Stop,
+) -> io::Result<()> {
+    let access = handles.access.clone();
     let opener = move |stream| {
         let access = access.clone();
         async move { access.open(stream, listener::LABEL).await }.boxed()
     };
-    let connections = listener::Connections::new(listener, opener, rooms.metrics().clone());
+    let connections = listener::Connections::new(listener, opener, handles.metrics().clone());
     let signal = stop.clone();
     let pages =
-        management::ignoring_last_slash(routes::all(rooms, console)).into_make_service_with_connect_info::<Peer>();
+        management::ignoring_last_slash(routes::all(handles, console)).into_make_service_with_connect_info::<Peer>();
     let server = axum::serve(connections, pages).with_graceful_shutdown(async move { signal.stopped().await });
     let grace = async {
         stop.stopped().await;

@@ -6,7 +6,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::ConnectInfo;
 use axum::http::{Request, header};
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use tower_service::Service;
 
 use super::listener::Peer;
@@ -21,8 +21,8 @@ pub struct LocalApi {
 
 impl LocalApi {
     /// `caller` gives the origin of the requests. The guard ignores its principal.
-    pub fn new(rooms: Rooms, caller: Caller) -> Self {
-        Self { routes: routes::all(rooms, Router::new()), caller }
+    pub fn new(handles: NodeHandles, caller: Caller) -> Self {
+        Self { routes: routes::all(handles, Router::new()), caller }
     }
 
     /// Returns the body of the response. It must run on the node's runtime.

@@ -31,7 +31,7 @@ use axum::{Extension, Router};
 use model::NodeId;
 use model::controller::security::Role;
 use node_cluster::access::{AccessKind, RequiredAccess};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 pub use refusal::ApiError;
 
@@ -39,7 +39,10 @@ pub use refusal::ApiError;
 const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// Every page under `/api`.
-pub fn routes(rooms: &Rooms, guarded: impl Fn(Router<Rooms>, RequiredAccess) -> Router<Rooms>) -> Router<Rooms> {
+pub fn routes(
+    handles: &NodeHandles,
+    guarded: impl Fn(Router<NodeHandles>, RequiredAccess) -> Router<NodeHandles>,
+) -> Router<NodeHandles> {
     let imports = Extension(Arc::new(import::Imports::default()));
     let groups = [
         (RequiredAccess::new(Role::Management, AccessKind::Look), topology_routes().merge(monitoring_routes())),
@@ -58,14 +61,14 @@ pub fn routes(rooms: &Rooms, guarded: impl Fn(Router<Rooms>, RequiredAccess) -> 
         let group = group
             .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .route_layer(from_fn(listing::shape))
-            .route_layer(from_fn_with_state(rooms.clone(), request::within_vhost))
+            .route_layer(from_fn_with_state(handles.clone(), request::within_vhost))
             .route_layer(map_response(refusal::from_rejection));
         all = all.merge(guarded(group, need));
     }
     all.method_not_allowed_fallback(absent::method)
 }
 
-fn topology_routes() -> Router<Rooms> {
+fn topology_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/{*other}", any(absent::page))
         .route("/api/vhosts", get(vhosts::list))
@@ -91,13 +94,13 @@ fn topology_routes() -> Router<Rooms> {
         .route("/api/vhost-limits/{vhost}", get(limits::of_vhosts))
 }
 
-fn message_routes() -> Router<Rooms> {
+fn message_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/queues/{vhost}/{name}/get", post(messages::get))
         .route("/api/exchanges/{vhost}/{name}/publish", post(messages::publish))
 }
 
-fn declaring_routes() -> Router<Rooms> {
+fn declaring_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/queues/{vhost}/{name}", put(queues::declare).delete(queues::delete))
         .route("/api/queues/{vhost}/{name}/contents", delete(messages::purge))
@@ -106,24 +109,24 @@ fn declaring_routes() -> Router<Rooms> {
         .route("/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}", delete(bindings::unbind))
 }
 
-fn policy_routes() -> Router<Rooms> {
+fn policy_routes() -> Router<NodeHandles> {
     Router::new().route("/api/policies/{vhost}/{name}", put(policies::set).delete(policies::delete))
 }
 
-fn viewing_routes() -> Router<Rooms> {
+fn viewing_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/user-limits", get(limits::of_users))
         .route("/api/user-limits/{user}", get(limits::of_users))
 }
 
-fn export_routes() -> Router<Rooms> {
+fn export_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/definitions", get(definitions::export))
         .route("/api/definitions/{vhost}", get(definitions::export))
         .route("/api/import-status", get(import::status))
 }
 
-fn operating_routes() -> Router<Rooms> {
+fn operating_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/definitions", post(import::post))
         .route("/api/definitions/{vhost}", post(import::post))
@@ -135,7 +138,7 @@ fn operating_routes() -> Router<Rooms> {
         .route("/api/vhost-limits/{vhost}/{key}", put(limits::set).delete(limits::delete))
 }
 
-fn security_routes() -> Router<Rooms> {
+fn security_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/users", get(users::list))
         .route("/api/users/without-permissions", get(users::without_permissions))
@@ -150,7 +153,7 @@ fn security_routes() -> Router<Rooms> {
         .route("/api/vhosts/{vhost}/topic-permissions", get(permissions::list_topics))
 }
 
-fn administering_routes() -> Router<Rooms> {
+fn administering_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/users/{name}", put(users::set).delete(users::delete))
         .route("/api/permissions/{vhost}/{user}", put(permissions::set).delete(permissions::delete))
@@ -158,7 +161,7 @@ fn administering_routes() -> Router<Rooms> {
         .route("/api/topic-permissions/{vhost}/{user}/{exchange}", delete(permissions::delete_topics))
 }
 
-fn monitoring_routes() -> Router<Rooms> {
+fn monitoring_routes() -> Router<NodeHandles> {
     Router::new()
         .route("/api/overview", get(overview::overview))
         .route("/api/whoami", get(overview::whoami))

@@ -3,8 +3,8 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 use node_cluster::access::Caller;
+use node_services::handles::NodeHandles;
 use node_services::manifest::{self, ApplyReport, ApplyRequest, ManifestExport};
-use node_services::rooms::Rooms;
 
 use super::problem::{InBody, Problem};
 
@@ -14,10 +14,10 @@ use super::problem::{InBody, Problem};
         (status = "default", description = "The caller is not an administrator, or the controller does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn export(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<ManifestExport>, Problem> {
-    Ok(Json(Box::pin(manifest::export(&rooms, &caller)).await?))
+    Ok(Json(Box::pin(manifest::export(&handles, &caller)).await?))
 }
 
 /// Creates and updates the objects that a manifest names; nothing is removed
@@ -27,9 +27,9 @@ pub async fn export(
         (status = "default", description = "Nothing changed, unless the status is 503; the request can be repeated",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn apply(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(request): InBody<ApplyRequest>,
 ) -> Result<Json<ApplyReport>, Problem> {
-    Ok(Json(Box::pin(manifest::apply(&rooms, &caller, request)).await?))
+    Ok(Json(Box::pin(manifest::apply(&handles, &caller, request)).await?))
 }

@@ -6,10 +6,10 @@ use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use node_cluster::access::Caller;
+use node_services::handles::NodeHandles;
 use node_services::migrations::{
     self, Migration, MigrationError, MigrationList, MigrationRequest, ProgressRequest, StepResult,
 };
-use node_services::rooms::Rooms;
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -43,8 +43,8 @@ pub struct Migrations {
     responses((status = 200, description = "The migrations", body = Migrations),
         (status = "default", description = "The controller does not respond", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn list(State(rooms): State<Rooms>) -> Result<Json<Migrations>, Problem> {
-    let MigrationList { now_ms, migrations } = migrations::list(&rooms.cluster).await?;
+pub async fn list(State(handles): State<NodeHandles>) -> Result<Json<Migrations>, Problem> {
+    let MigrationList { now_ms, migrations } = migrations::list(&handles.cluster).await?;
     Ok(Json(Migrations { now_ms, migrations }))
 }
 
@@ -55,12 +55,12 @@ pub async fn list(State(rooms): State<Rooms>) -> Result<Json<Migrations>, Proble
         (status = "default", description = "The action failed. After status 503, repeat it to complete it",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn change(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     InBody(request): InBody<MigrationRequest>,
 ) -> Result<Json<Option<Migration>>, Problem> {
-    Ok(Json(Box::pin(migrations::change(&rooms.cluster, &caller, &name, request)).await?))
+    Ok(Json(Box::pin(migrations::change(&handles.cluster, &caller, &name, request)).await?))
 }
 
 /// Stores the progress and the heartbeat of `flotilla migrate run`
@@ -70,12 +70,12 @@ pub async fn change(
         (status = "default", description = "Nothing changed, unless the status is 503", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn progress(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     InBody(request): InBody<ProgressRequest>,
 ) -> Result<Json<Value>, Problem> {
-    Box::pin(migrations::progress(&rooms.cluster, &caller, &name, request)).await?;
+    Box::pin(migrations::progress(&handles.cluster, &caller, &name, request)).await?;
     Ok(Json(json!({})))
 }
 
@@ -87,7 +87,7 @@ pub async fn progress(
         (status = "default", description = "No step was sent", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn steps(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     body: Result<Bytes, BytesRejection>,
@@ -99,5 +99,5 @@ pub async fn steps(
         )
     })?;
     drop(body);
-    Ok(Json(Box::pin(migrations::steps(&rooms.cluster, &caller, &name, steps)).await?))
+    Ok(Json(Box::pin(migrations::steps(&handles.cluster, &caller, &name, steps)).await?))
 }

@@ -7,8 +7,8 @@ use axum::{Extension, Json};
 use model::controller::topology::DEFAULT_VHOST;
 use node_base::Gathered;
 use node_cluster::access::Caller;
+use node_services::handles::NodeHandles;
 use node_services::monitor::{Backlog, ChartTarget, ConsumerList, ConsumerStatus, Finding, Point, Severity, Span};
-use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -72,10 +72,10 @@ pub struct HistoryReport {
 
 /// Reports whether the cluster is healthy, with advice for each finding
 #[utoipa::path(get, path = "/v1/health", tag = "health", responses((status = 200, description = "The findings about nodes, partitions, and dead or lost messages", body = Health)))]
-pub async fn health(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Health> {
-    let consumers = tokio::time::timeout(CONSUMERS_TIMEOUT, rooms.monitor.loss_findings(&caller));
+pub async fn health(State(handles): State<NodeHandles>, Extension(caller): Extension<Caller>) -> Json<Health> {
+    let consumers = tokio::time::timeout(CONSUMERS_TIMEOUT, handles.monitor.loss_findings(&caller));
     let (findings, archive, consumers) =
-        tokio::join!(rooms.monitor.health(), Box::pin(rooms.archiver.status()), consumers);
+        tokio::join!(handles.monitor.health(), Box::pin(handles.archiver.status()), consumers);
     let mut findings: Vec<FindingView> = findings.iter().map(FindingView::from).collect();
     match consumers {
         Ok(backlogs) => findings.extend(backlogs.iter().filter_map(loss_view)),
@@ -103,8 +103,11 @@ fn loss_view(backlog: &Backlog) -> Option<FindingView> {
 /// Lists the current health findings
 #[utoipa::path(get, path = "/v1/findings", tag = "health", responses((status = 200,
     description = "The findings, most severe first; empty if there are none", body = Vec<Attention>)))]
-pub async fn findings(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Vec<Attention>> {
-    let survey = rooms.monitor.survey(&caller).await;
+pub async fn findings(
+    State(handles): State<NodeHandles>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<Attention>> {
+    let survey = handles.monitor.survey(&caller).await;
     let backlogs = survey.backlogs.into_iter().map(Attention::Backlog);
     Json(survey.findings.into_iter().map(Attention::Finding).chain(backlogs).collect())
 }
@@ -118,14 +121,16 @@ pub async fn findings(State(rooms): State<Rooms>, Extension(caller): Extension<C
             description = "Present if consumers may be missing; contains the reason"))),
         (status = "default", description = "The log does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn list_consumers(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InQuery(which): InQuery<WhichConsumers>,
 ) -> Result<GatheredJson<ConsumerStatus>, Problem> {
     let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
-    let topic =
-        which.log.map(|name| rooms.queues.delivery().administration().topic_for(&caller, vhost, &name)).transpose()?;
-    let ConsumerList { rows, lacks } = rooms.monitor.consumers(&caller, topic.as_deref()).await;
+    let topic = which
+        .log
+        .map(|name| handles.queues.delivery().administration().topic_for(&caller, vhost, &name))
+        .transpose()?;
+    let ConsumerList { rows, lacks } = handles.monitor.consumers(&caller, topic.as_deref()).await;
     let lacks = if lacks.is_empty() { None } else { Some(lacks.join("; ")) };
     Ok(GatheredJson(Gathered { rows, lacks }))
 }
@@ -137,20 +142,20 @@ pub async fn list_consumers(
         (status = "default", description = "The topic, group or queue does not exist, or more than one was given",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn history(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InQuery(which): InQuery<WhichHistory>,
 ) -> Result<Json<HistoryReport>, Problem> {
     let subject = match (which.topic, which.group, which.queue) {
         (None, None, None) => ChartTarget::Cluster,
-        (Some(topic), None, None) => ChartTarget::of_topic(&rooms.image(), topics::find(&rooms, &topic)?.id),
-        (None, Some(group), None) => ChartTarget::Group(groups::find(&rooms, &group).await?.group),
+        (Some(topic), None, None) => ChartTarget::of_topic(&handles.image(), topics::find(&handles, &topic)?.id),
+        (None, Some(group), None) => ChartTarget::Group(groups::find(&handles, &group).await?.group),
         (None, None, Some(queue)) => {
-            ChartTarget::Queue(queues::find(&rooms, which.vhost.as_deref(), &queue)?.partition_group)
+            ChartTarget::Queue(queues::find(&handles, which.vhost.as_deref(), &queue)?.partition_group)
         }
         _ => return Err(Problem::bad_request("specify only one of the parameters topic, group and queue")),
     };
 
-    let series = rooms.monitor.history(subject, which.span).await;
+    let series = handles.monitor.history(subject, which.span).await;
     let step_ms = which.span.step_ms();
     let first_ms = if series.points.is_empty() { None } else { Some(series.first * step_ms) };
     Ok(Json(HistoryReport { first_ms, step_ms, points: series.points, partial: series.is_partial }))

@@ -9,7 +9,7 @@ use node_cluster::access::{AlterConfigs, Caller, Delete, Describe, Read};
 use node_delivery::{
     CursorAddress, CursorError, CursorMessage, CursorMove, CursorRedriven, NamedCursorDetail, NamedCursorReport, SeekTo,
 };
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -116,16 +116,16 @@ impl Names {
             description = "Present if cursors may be missing; contains the reason"))),
         (status = "default", description = "The stream does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn list_cursors(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InQuery(which): InQuery<WhichCursors>,
 ) -> Result<GatheredJson<NamedCursorReport>, Problem> {
     let vhost = which.vhost.as_deref().unwrap_or(DEFAULT_VHOST);
     let topic = which
         .stream
-        .map(|name| rooms.queues.delivery().administration().topic_for(&caller, vhost, &name))
+        .map(|name| handles.queues.delivery().administration().topic_for(&caller, vhost, &name))
         .transpose()?;
-    Ok(GatheredJson(rooms.queues.delivery().reports().gather_cursors(&caller, topic.as_deref()).await))
+    Ok(GatheredJson(handles.queues.delivery().reports().gather_cursors(&caller, topic.as_deref()).await))
 }
 
 /// Returns a named cursor with its consumers
@@ -134,12 +134,12 @@ pub async fn list_cursors(
         (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn describe_cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
 ) -> Result<Json<NamedCursorDetail>, Problem> {
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Describe, names.at(&log))?;
     Ok(Json(administration.cursor_detail(&cursor).await?))
 }
@@ -150,13 +150,13 @@ pub async fn describe_cursor(
         (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn peek_cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(which): InQuery<WhichCursorMessages>,
 ) -> Result<Json<Vec<CursorMessage>>, Problem> {
     let WhichCursorMessages { vhost, partition, from, limit } = which;
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&WhichLog { vhost, partition }))?;
     Ok(Json(administration.peek_cursor(&cursor, from, limit.unwrap_or(PEEK_DEFAULT)).await?))
 }
@@ -169,13 +169,13 @@ pub async fn peek_cursor(
             description = "The cursor already exists, the stream does not exist, or a limit is reached", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn create_cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
     InBody(new): InBody<NewCursor>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
     Ok(Json(administration.create_cursor(&cursor, new.from.unwrap_or(SeekTo::Start)).await?))
 }
@@ -188,13 +188,13 @@ pub async fn create_cursor(
         (status = "default", description = "The cursor does not exist, or a setting or its value is rejected",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn set_cursor_rules(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
     InBody(rules): InBody<CursorRules>,
 ) -> Result<Json<BTreeMap<String, String>>, Problem> {
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, AlterConfigs, names.at(&log))?;
     Ok(Json(administration.set_rules(&caller, &cursor, rules.set).await?))
 }
@@ -205,13 +205,13 @@ pub async fn set_cursor_rules(
     responses((status = 200, description = "The cursor has moved, or the dry run has passed", body = CursorMove),
         (status = "default", description = "The cursor does not exist, or the offset is past the end", body = Problem, content_type = "application/problem+json")))]
 pub async fn seek_cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
     InBody(seek): InBody<CursorSeek>,
 ) -> Result<Json<CursorMove>, Problem> {
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
     Ok(Json(administration.move_cursor(&cursor, seek.to, seek.dry_run).await?))
 }
@@ -224,13 +224,13 @@ pub async fn seek_cursor(
         (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn redrive_cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
     InBody(redrive): InBody<CursorRedrive>,
 ) -> Result<Json<CursorRedriven>, Problem> {
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Read, names.at(&log))?;
     Ok(Json(administration.redrive_cursor(&cursor, redrive.limit.unwrap_or(REDRIVE_DEFAULT), redrive.dry_run).await?))
 }
@@ -242,13 +242,13 @@ pub async fn redrive_cursor(
         (status = "default", description = "The cursor does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn delete_cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(names): InPath<Names>,
     InQuery(log): InQuery<WhichLog>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<NamedCursorReport>, Problem> {
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let cursor = administration.cursor_for(&caller, Delete, names.at(&log))?;
     Ok(Json(administration.remove_cursor(&cursor, trial.dry_run).await?))
 }

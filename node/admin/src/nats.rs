@@ -10,8 +10,8 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::stream::{Delivered, Usage};
 use node_base::metrics::ListenerLabel;
 use node_queues::subjects::{NATS_VERSION, server_name, time_text};
+use node_services::handles::NodeHandles;
 use node_services::monitor::{CountedConsumer, StreamStatus};
-use node_services::rooms::Rooms;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -189,15 +189,16 @@ pub struct JszPlace {
 
 /// Returns this node's status for NATS monitoring tools
 #[utoipa::path(get, path = "/varz", tag = "health", responses((status = 200, description = "The node and its NATS clients", body = Varz)))]
-pub async fn varz(State(rooms): State<Rooms>) -> Json<Varz> {
-    let state = rooms.cluster.health().state_here();
-    let subjects = &rooms.metrics().traffic.subjects;
-    let connections = rooms.metrics().connections.get(&ListenerLabel { listener: "nats" }).map_or(0, |open| open.get());
+pub async fn varz(State(handles): State<NodeHandles>) -> Json<Varz> {
+    let state = handles.cluster.health().state_here();
+    let subjects = &handles.metrics().traffic.subjects;
+    let connections =
+        handles.metrics().connections.get(&ListenerLabel { listener: "nats" }).map_or(0, |open| open.get());
     Json(Varz {
-        server_id: server_name(rooms.node_id()),
-        server_name: server_name(rooms.node_id()),
+        server_id: server_name(handles.node_id()),
+        server_name: server_name(handles.node_id()),
         version: NATS_VERSION.to_owned(),
-        start: time_text(Some(rooms.clock().wall_ms().saturating_sub_unsigned(state.uptime_ms))),
+        start: time_text(Some(handles.clock().wall_ms().saturating_sub_unsigned(state.uptime_ms))),
         mem: state.memory_bytes,
         connections,
         subscriptions: subjects.subscriptions.get(),
@@ -212,10 +213,10 @@ pub async fn varz(State(rooms): State<Rooms>) -> Json<Varz> {
         body = Jsz,
         headers(("flotilla-incomplete" = String, description = "Present if streams or consumers are omitted"))),
         (status = "default", description = "A parameter is unknown", body = Problem, content_type = "application/problem+json")))]
-pub async fn jsz(State(rooms): State<Rooms>, InQuery(mut depth): InQuery<JszDepth>) -> Response {
+pub async fn jsz(State(handles): State<NodeHandles>, InQuery(mut depth): InQuery<JszDepth>) -> Response {
     depth.streams |= depth.consumers;
     depth.accounts |= depth.streams || depth.acc.is_some();
-    let report = rooms.monitor.jetstream().await;
+    let report = handles.monitor.jetstream().await;
     let time = time_text(Some(report.time_ms));
 
     let mut account_details = Vec::new();

@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::NodeId;
 use node_cluster::access::Caller;
 use node_cluster::await_news;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -37,9 +37,10 @@ pub struct Taking {
 #[utoipa::path(get, path = "/v1/nodes/{node}/can-stop", tag = "nodes", params(("node" = u32, Path, description = "The node's id")),
     responses((status = 200, description = "The result, with the reasons if the node cannot stop", body = CanStop),
         (status = "default", description = "The node does not exist", body = Problem, content_type = "application/problem+json")))]
-pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
-    let node = known(&rooms, node).await?;
-    let risks: Vec<RiskView> = rooms.cluster.planner().stop_risks(node).await.into_iter().map(RiskView::from).collect();
+pub async fn can_stop(State(handles): State<NodeHandles>, InPath(node): InPath<u32>) -> Result<Json<CanStop>, Problem> {
+    let node = known(&handles, node).await?;
+    let risks: Vec<RiskView> =
+        handles.cluster.planner().stop_risks(node).await.into_iter().map(RiskView::from).collect();
     Ok(Json(CanStop { safe: risks.is_empty(), risks }))
 }
 
@@ -50,15 +51,15 @@ pub async fn can_stop(State(rooms): State<Rooms>, InPath(node): InPath<u32>) -> 
         (status = "default", description = "Partitions would lose their quorum", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn drain(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
-    let node = known(&rooms, node).await?;
+    let node = known(&handles, node).await?;
     let taken = match dry_run {
-        true => rooms.cluster.operations().plan_drain(node, force).await?,
-        false => rooms.cluster.operated_by(&caller)?.drain(node, force).await?,
+        true => handles.cluster.operations().plan_drain(node, force).await?,
+        false => handles.cluster.operated_by(&caller)?.drain(node, force).await?,
     };
     Ok(Json(taken.into()))
 }
@@ -69,15 +70,15 @@ pub async fn drain(
     responses((status = 200, description = "The decommission has started, or the dry run has passed", body = Leaving),
         (status = "default", description = "No other node can take the node's replicas, or they do not fit on the disks", body = Problem, content_type = "application/problem+json")))]
 pub async fn decommission(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Taking { dry_run, force }): InBody<Taking>,
 ) -> Result<Json<Leaving>, Problem> {
-    let node = known(&rooms, node).await?;
+    let node = known(&handles, node).await?;
     let taken = match dry_run {
-        true => rooms.cluster.operations().plan_decommission(node, force).await?,
-        false => rooms.cluster.operated_by(&caller)?.decommission(node, force).await?,
+        true => handles.cluster.operations().plan_decommission(node, force).await?,
+        false => handles.cluster.operated_by(&caller)?.decommission(node, force).await?,
     };
     Ok(Json(taken.into()))
 }
@@ -88,13 +89,13 @@ pub async fn decommission(
     responses((status = 200, description = "The node is removed, or the dry run has passed", body = Nothing),
         (status = "default", description = "The node is still in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn remove(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<Nothing>, Problem> {
-    let cluster = rooms.cluster.operated_by(&caller)?;
-    cluster.remove_node(known(&rooms, node).await?, trial.dry_run).await?;
+    let cluster = handles.cluster.operated_by(&caller)?;
+    cluster.remove_node(known(&handles, node).await?, trial.dry_run).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -104,12 +105,12 @@ pub async fn remove(
     responses((status = 200, description = "The node is back in service", body = Nothing),
         (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
 pub async fn undrain(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    restore(&rooms, &caller, node).await
+    restore(&handles, &caller, node).await
 }
 
 /// Allows a decommissioned node to store replicas again
@@ -118,27 +119,27 @@ pub async fn undrain(
     responses((status = 200, description = "The node is back in service", body = Nothing),
         (status = "default", description = "The node is in service already", body = Problem, content_type = "application/problem+json")))]
 pub async fn recommission(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(node): InPath<u32>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    restore(&rooms, &caller, node).await
+    restore(&handles, &caller, node).await
 }
 
-async fn restore(rooms: &Rooms, caller: &Caller, node: u32) -> Result<Json<Nothing>, Problem> {
-    let cluster = rooms.cluster.operated_by(caller)?;
-    cluster.restore(known(rooms, node).await?).await?;
+async fn restore(handles: &NodeHandles, caller: &Caller, node: u32) -> Result<Json<Nothing>, Problem> {
+    let cluster = handles.cluster.operated_by(caller)?;
+    cluster.restore(known(handles, node).await?).await?;
     Ok(Json(Nothing {}))
 }
 
 /// The id of a registered node, which may have just joined.
-async fn known(rooms: &Rooms, node: u32) -> Result<NodeId, Problem> {
+async fn known(handles: &NodeHandles, node: u32) -> Result<NodeId, Problem> {
     let node = NodeId(node);
-    if !rooms.image().nodes.contains_key(&node) {
-        await_news(&rooms.cluster).await;
+    if !handles.image().nodes.contains_key(&node) {
+        await_news(&handles.cluster).await;
     }
-    match rooms.image().nodes.contains_key(&node) {
+    match handles.image().nodes.contains_key(&node) {
         true => Ok(node),
         false => Err(Problem::not_found(format!("there is no node {node}"))),
     }

@@ -15,7 +15,7 @@ use model::controller::{Image, Operation, OperationKind, OperationState};
 use model::{NodeId, PartitionIndex};
 use node_cluster::access::Caller;
 use node_cluster::await_news;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use utoipa::ToSchema;
@@ -92,7 +92,7 @@ fn view(operation: &Operation) -> OperationView {
 }
 
 /// The operation with its moves and their progress.
-async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> OperationView {
+async fn whole(handles: &NodeHandles, image: &Image, operation: &Operation) -> OperationView {
     let moves = (0..).zip(&operation.moves).map(async |(place, one)| {
         let state = match operation.done.contains(&place) {
             true if one.to.is_empty() => MoveState::Overtaken,
@@ -102,7 +102,7 @@ async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> Operation
             false => image.move_state(one),
         };
         let percent = match state {
-            MoveState::Copying => rooms.cluster.operations().copied_percent(image, one).await,
+            MoveState::Copying => handles.cluster.operations().copied_percent(image, one).await,
             _ => None,
         };
         MoveView::new(one, state, percent)
@@ -112,17 +112,17 @@ async fn whole(rooms: &Rooms, image: &Image, operation: &Operation) -> Operation
 
 /// Lists running and recent operations
 #[utoipa::path(get, path = "/v1/operations", tag = "operations", responses((status = 200, description = "The operations, oldest first", body = Vec<OperationView>)))]
-pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<OperationView>> {
-    Json(rooms.image().operations.values().map(|operation| view(operation)).collect())
+pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<OperationView>> {
+    Json(handles.image().operations.values().map(|operation| view(operation)).collect())
 }
 
 /// Lists the partition moves that belong to no operation, such as reassignments started by Kafka tools
 #[utoipa::path(get, path = "/v1/reassignments", tag = "operations", responses((status = 200, description = "The moves, sorted by topic and partition", body = Vec<MoveView>)))]
-pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
-    let image = rooms.image();
-    let moves = rooms.cluster.planner().reassignments().await;
+pub async fn reassignments(State(handles): State<NodeHandles>) -> Json<Vec<MoveView>> {
+    let image = handles.image();
+    let moves = handles.cluster.planner().reassignments().await;
     let views = moves.iter().map(async |one| {
-        MoveView::new(one, MoveState::Copying, rooms.cluster.operations().copied_percent(&image, one).await)
+        MoveView::new(one, MoveState::Copying, handles.cluster.operations().copied_percent(&image, one).await)
     });
     Json(join_all(views).await)
 }
@@ -131,10 +131,10 @@ pub async fn reassignments(State(rooms): State<Rooms>) -> Json<Vec<MoveView>> {
 #[utoipa::path(get, path = "/v1/operations/{id}", tag = "operations", params(("id" = u64, Path, description = "The operation's id")),
     responses((status = 200, description = "The operation with its progress", body = OperationView),
         (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
-pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
-    let image = image_with(&rooms, id).await?;
+pub async fn get(State(handles): State<NodeHandles>, InPath(id): InPath<u64>) -> Result<Json<OperationView>, Problem> {
+    let image = image_with(&handles, id).await?;
     let operation = &image.operations[&id];
-    Ok(Json(whole(&rooms, &image, operation).await))
+    Ok(Json(whole(&handles, &image, operation).await))
 }
 
 /// Streams an event for each change of an operation, until the operation ends
@@ -142,22 +142,22 @@ pub async fn get(State(rooms): State<Rooms>, InPath(id): InPath<u64>) -> Result<
     responses((status = 200, description = "A stream of events, each with the whole operation", body = String, content_type = "text/event-stream"),
         (status = "default", description = "The operation does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn watch(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(id): InPath<u64>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
-    image_with(&rooms, id).await?;
-    let events = futures::stream::unfold((rooms, None, false), move |(rooms, told, ended)| async move {
+    image_with(&handles, id).await?;
+    let events = futures::stream::unfold((handles, None, false), move |(handles, told, ended)| async move {
         if ended {
             return None;
         }
         loop {
-            let image = rooms.image();
+            let image = handles.image();
             let operation = image.operations.get(&id)?.clone();
-            let now = whole(&rooms, &image, &operation).await;
+            let now = whole(&handles, &image, &operation).await;
             let ended = operation.state.is_end();
             if told.as_ref() != Some(&now) {
                 let event = Event::default().json_data(&now).unwrap_or_default();
-                return Some((Ok(event), (rooms, Some(now), ended)));
+                return Some((Ok(event), (handles, Some(now), ended)));
             }
             sleep(TELL).await;
         }
@@ -172,18 +172,18 @@ pub async fn watch(
     responses((status = 200, description = "The operation is paused, resumed or cancelled", body = Nothing),
         (status = "default", description = "The operation has ended, or does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn steer(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath((id, verb)): InPath<(u64, Steering)>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    image_with(&rooms, id).await?;
+    image_with(&handles, id).await?;
     let to = match verb {
         Steering::Pause => OperationState::Paused,
         Steering::Resume => OperationState::Running,
         Steering::Cancel => OperationState::Cancelled,
     };
-    rooms.cluster.operated_by(&caller)?.steer(id, to).await?;
+    handles.cluster.operated_by(&caller)?.steer(id, to).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -193,9 +193,12 @@ pub async fn steer(
         description = "The moves, the partitions that cannot move and why, and each node's load before and after",
         body = PlanView),
         (status = "default", description = "The request is invalid", body = Problem, content_type = "application/problem+json")))]
-pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -> Result<Json<PlanView>, Problem> {
-    await_news(&rooms.cluster).await;
-    Ok(Json(PlanView::new(rooms.cluster.planner().plan_rebalance(what.leaders_only).await)))
+pub async fn plan(
+    State(handles): State<NodeHandles>,
+    InBody(what): InBody<Levelling>,
+) -> Result<Json<PlanView>, Problem> {
+    await_news(&handles.cluster).await;
+    Ok(Json(PlanView::new(handles.cluster.planner().plan_rebalance(what.leaders_only).await)))
 }
 
 /// Plans and starts a rebalance
@@ -204,11 +207,11 @@ pub async fn plan(State(rooms): State<Rooms>, InBody(what): InBody<Levelling>) -
         body = Begun),
         (status = "default", description = "Another rebalance is still running, or no move fits on the disks", body = Problem, content_type = "application/problem+json")))]
 pub async fn rebalance(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(what): InBody<Levelling>,
 ) -> Result<Json<Begun>, Problem> {
-    Ok(Json(Begun { operation: rooms.cluster.operated_by(&caller)?.rebalance(what.leaders_only).await? }))
+    Ok(Json(Begun { operation: handles.cluster.operated_by(&caller)?.rebalance(what.leaders_only).await? }))
 }
 
 /// Moves the replicas of a partition
@@ -218,22 +221,22 @@ pub async fn rebalance(
     responses((status = 200, description = "The move has started", body = Begun),
         (status = "default", description = "The replicas cannot be placed on these nodes, or do not fit on their disks", body = Problem, content_type = "application/problem+json")))]
 pub async fn move_partition(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath((topic, partition)): InPath<(String, i32)>,
     InBody(to): InBody<Replicas>,
 ) -> Result<Json<Begun>, Problem> {
     let operation =
-        rooms.cluster.operated_by(&caller)?.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
+        handles.cluster.operated_by(&caller)?.move_partition(&topic, PartitionIndex(partition), to.nodes).await?;
     Ok(Json(Begun { operation: Some(operation) }))
 }
 
 /// An image that has the operation, which may have just been started through another node.
-async fn image_with(rooms: &Rooms, id: u64) -> Result<Arc<Image>, Problem> {
-    if !rooms.image().operations.contains_key(&id) {
-        await_news(&rooms.cluster).await;
+async fn image_with(handles: &NodeHandles, id: u64) -> Result<Arc<Image>, Problem> {
+    if !handles.image().operations.contains_key(&id) {
+        await_news(&handles.cluster).await;
     }
-    let image = rooms.image();
+    let image = handles.image();
     match image.operations.contains_key(&id) {
         true => Ok(image),
         false => Err(Problem::not_found(format!("there is no operation {id}"))),

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use node_delivery::require_cursor;
 use node_queues::{PEEK_MAX, QueueConsumer, Stretch};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -81,13 +81,13 @@ struct Origin {
         (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn cursor(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(queue): InPath<String>,
     InQuery(which): InQuery<WhichCursor>,
 ) -> Result<Json<CursorReport>, Problem> {
-    let queue = find(&rooms, which.vhost.as_deref(), &queue)?;
+    let queue = find(&handles, which.vhost.as_deref(), &queue)?;
     require_cursor(&queue)?;
-    let reports = rooms.queues.delivery().reports();
+    let reports = handles.queues.delivery().reports();
     let cursor = reports.cursor(&queue, which.from, PEEK_MAX).await?;
 
     let mut consumers = Vec::new();
@@ -105,13 +105,13 @@ pub async fn cursor(
         (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn dead_letters(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(queue): InPath<String>,
     InQuery(place): InQuery<InVhost>,
 ) -> Result<Json<DeadLetterReport>, Problem> {
-    let queue = find(&rooms, place.vhost.as_deref(), &queue)?;
-    let origins = rooms.queues.inspection().origins(&queue, PEEK_MAX).await?;
-    let targets = rooms.queues.inspection().dead_letter_targets(&queue).await;
+    let queue = find(&handles, place.vhost.as_deref(), &queue)?;
+    let origins = handles.queues.inspection().origins(&queue, PEEK_MAX).await?;
+    let targets = handles.queues.inspection().dead_letter_targets(&queue).await;
     Ok(Json(DeadLetterReport {
         targets: targets.iter().map(|target| target.name.clone()).collect(),
         origins: origins.into_iter().map(|(queue, messages)| Origin { queue, messages }).collect(),

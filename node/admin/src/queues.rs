@@ -10,7 +10,7 @@ use node_cluster::access::{Action, Caller, Permit, Read, Write};
 use node_queues::{
     ConsumeError, EntryPage, EntryQuery, MessageReport, NotSought, NotTrimmed, QueueChange, Redriven, SeekTo, Trimmed,
 };
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -98,13 +98,13 @@ pub struct Redrive {
 }
 
 fn find_for<A: Action>(
-    rooms: &Rooms,
+    handles: &NodeHandles,
     caller: &Caller,
     action: A,
     vhost: Option<&str>,
     name: &str,
 ) -> Result<Permit<A, Arc<Queue>>, Problem> {
-    rooms
+    handles
         .queues
         .topology()
         .queue_for(caller, action, vhost.unwrap_or(DEFAULT_VHOST), name)?
@@ -112,8 +112,8 @@ fn find_for<A: Action>(
 }
 
 /// For its name and its figures, which the role alone shows.
-pub fn find(rooms: &Rooms, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
-    rooms.queues.topology().queue(vhost.unwrap_or(DEFAULT_VHOST), name).ok_or_else(|| no_queue(name))
+pub fn find(handles: &NodeHandles, vhost: Option<&str>, name: &str) -> Result<Arc<Queue>, Problem> {
+    handles.queues.topology().queue(vhost.unwrap_or(DEFAULT_VHOST), name).ok_or_else(|| no_queue(name))
 }
 
 fn no_queue(name: &str) -> Problem {
@@ -126,13 +126,15 @@ fn no_queue(name: &str) -> Problem {
         (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn peek(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InQuery(which): InQuery<WhichMessages>,
 ) -> Result<Json<Vec<MessageReport>>, Problem> {
-    let queue = find_for(&rooms, &caller, Read, which.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.inspection().peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?))
+    let queue = find_for(&handles, &caller, Read, which.vhost.as_deref(), &queue)?;
+    Ok(Json(
+        handles.queues.inspection().peek(&queue, which.from, which.limit.unwrap_or(PEEK_DEFAULT), which.body).await?,
+    ))
 }
 
 /// Lists the entries of a Redis stream, a JetStream stream or a bucket, as Redis or NATS clients see them
@@ -142,20 +144,20 @@ pub async fn peek(
             description = "The stream does not exist, is of another kind, or its leader does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn entries(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     InQuery(which): InQuery<WhichEntries>,
 ) -> Result<Json<EntryPage>, Problem> {
-    let queue = find(&rooms, which.vhost.as_deref(), &name)?;
-    let stream = rooms.queues.inspection().authorize_stream(&caller, &queue)?;
+    let queue = find(&handles, which.vhost.as_deref(), &name)?;
+    let stream = handles.queues.inspection().authorize_stream(&caller, &queue)?;
     let query = EntryQuery {
         from: which.from,
         newest_first: which.newest_first,
         limit: which.limit.unwrap_or(PEEK_DEFAULT),
         filter: which.filter.as_deref(),
     };
-    Ok(Json(rooms.queues.inspection().entries(&stream, query).await?))
+    Ok(Json(handles.queues.inspection().entries(&stream, query).await?))
 }
 
 /// Purges all messages from a queue, except those that are delivered and not yet acknowledged
@@ -165,13 +167,13 @@ pub async fn entries(
         (status = "default", description = "The queue does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn purge(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(purge): InBody<Purge>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find_for(&rooms, &caller, Read, purge.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.purge_and_report(&queue).await?))
+    let queue = find_for(&handles, &caller, Read, purge.vhost.as_deref(), &queue)?;
+    Ok(Json(handles.queues.purge_and_report(&queue).await?))
 }
 
 /// Frees disk space by deleting a queue's settled messages, which a seek can then no longer replay
@@ -182,13 +184,13 @@ pub async fn purge(
             description = "The queue does not exist, its topic may have other readers, or its leader does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn trim(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(trim): InBody<Trim>,
 ) -> Result<Json<Trimmed>, Problem> {
-    let queue = find_for(&rooms, &caller, Read, trim.vhost.as_deref(), &queue)?;
-    Ok(Json(rooms.queues.history().trim(&caller, &queue, trim.force).await?))
+    let queue = find_for(&handles, &caller, Read, trim.vhost.as_deref(), &queue)?;
+    Ok(Json(handles.queues.history().trim(&caller, &queue, trim.force).await?))
 }
 
 /// Moves the position of a queue; acknowledged messages after it are delivered again
@@ -199,13 +201,13 @@ pub async fn trim(
             description = "The queue does not exist, the offset is past its end, or its leader does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn seek(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     InBody(seek): InBody<Seek>,
 ) -> Result<Json<QueueChange>, Problem> {
-    let queue = find_for(&rooms, &caller, Read, seek.vhost.as_deref(), &name)?;
-    Ok(Json(rooms.queues.seek(&queue, seek.to).await?))
+    let queue = find_for(&handles, &caller, Read, seek.vhost.as_deref(), &name)?;
+    Ok(Json(handles.queues.seek(&queue, seek.to).await?))
 }
 
 /// Moves dead-lettered messages back to their original queues, or to another queue
@@ -214,16 +216,16 @@ pub async fn seek(
     responses((status = 200, description = "How many messages moved or stayed; more may be waiting", body = Redriven),
         (status = "default", description = "The queue does not exist, or has an exclusive consumer", body = Problem, content_type = "application/problem+json")))]
 pub async fn redrive(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(redrive): InBody<Redrive>,
 ) -> Result<Json<Redriven>, Problem> {
     let vhost = redrive.vhost.as_deref();
-    let from = find_for(&rooms, &caller, Read, vhost, &queue)?;
-    let to = redrive.to.map(|to| find_for(&rooms, &caller, Write, vhost, &to)).transpose()?;
+    let from = find_for(&handles, &caller, Read, vhost, &queue)?;
+    let to = redrive.to.map(|to| find_for(&handles, &caller, Write, vhost, &to)).transpose()?;
     let limit = redrive.limit.unwrap_or(REDRIVE_DEFAULT);
-    Ok(Json(rooms.queues.redrive(&caller, &from, to.as_ref(), limit, redrive.rate.map(NonZeroU32::get)).await?))
+    Ok(Json(handles.queues.redrive(&caller, &from, to.as_ref(), limit, redrive.rate.map(NonZeroU32::get)).await?))
 }
 
 impl From<NotSought> for Problem {

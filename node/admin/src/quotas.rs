@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaName, QuotaValues, quota_value};
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -95,12 +95,12 @@ pub struct QuotaRemoval {
     responses((status = 200, description = "The quotas, sorted by entity", body = Vec<QuotaEntry>),
         (status = "default", description = "The caller may not describe the cluster's configs", body = Problem, content_type = "application/problem+json")))]
 pub async fn list(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<QuotaEntry>>, Problem> {
-    let quotas = rooms.cluster.settings().quotas(&caller)?;
+    let quotas = handles.cluster.settings().quotas(&caller)?;
     let entries = quotas.iter().map(|(entity, values)| QuotaEntry {
-        disk_used_bytes: rooms.disk_quotas().used_bytes(entity),
+        disk_used_bytes: handles.disk_quotas().used_bytes(entity),
         ..QuotaEntry::of(entity, values)
     });
     Ok(Json(entries.collect()))
@@ -113,13 +113,13 @@ pub async fn list(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn set(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<QuotaEntry>,
 ) -> Result<Json<QuotaEntry>, Problem> {
     let entity = wanted.entity.entity().map_err(Problem::unprocessable)?;
     let change = QuotaChange::new(entity, wanted.quotas.iter().map(|(key, value)| (key.as_str(), Some(*value))))?;
-    rooms.cluster.settings().change_quota(&caller, change).await?;
+    handles.cluster.settings().change_quota(&caller, change).await?;
     Ok(Json(QuotaEntry { disk_used_bytes: None, ..wanted }))
 }
 
@@ -131,20 +131,20 @@ pub async fn set(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn remove(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(QuotaRemoval { entity, keys }): InBody<QuotaRemoval>,
 ) -> Result<Json<QuotaEntry>, Problem> {
     let entity = entity.entity().map_err(Problem::unprocessable)?;
     let change = if keys.is_empty() {
-        QuotaChange::removal(entity, &rooms.image())?
+        QuotaChange::removal(entity, &handles.image())?
     } else {
         QuotaChange::new(entity, keys.iter().map(|key| (key.as_str(), None)))?
     };
 
-    let before = rooms.image().quotas().iter().find(|row| row.0 == change.entity()).map(|row| row.1.clone());
+    let before = handles.image().quotas().iter().find(|row| row.0 == change.entity()).map(|row| row.1.clone());
     let mut removed = QuotaEntry::of(change.entity(), &before.unwrap_or_default());
     removed.quotas.retain(|key, _| keys.is_empty() || keys.contains(key));
-    rooms.cluster.settings().change_quota(&caller, change).await?;
+    handles.cluster.settings().change_quota(&caller, change).await?;
     Ok(Json(removed))
 }

@@ -6,7 +6,7 @@ use model::GroupId;
 use node_base::config::units::{SeekTo, Whence};
 use node_cluster::access::{Caller, Read};
 use node_cluster::log::{LabelledRecord, LogState, RecordFilter, ReplicaState, Search, SearchError, Tail};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -120,21 +120,21 @@ pub struct NewestRecords {
         (status = "default", description = "The topic does not exist, or the position is invalid", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn logs(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InQuery(which): InQuery<WhichLogs>,
 ) -> Result<Json<Vec<LogReport>>, Problem> {
-    let position = position(&rooms, which.position.as_deref(), SeekTo::End)?;
-    let leader = |log| rooms.leader(log).node.map(|node| node.0);
+    let position = position(&handles, which.position.as_deref(), SeekTo::End)?;
+    let leader = |log| handles.leader(log).node.map(|node| node.0);
     let mut logs = Vec::new();
     let mut reports = Vec::new();
 
     let topics = if let Some(name) = &which.topic {
-        vec![topics::find(&rooms, name)?]
+        vec![topics::find(&handles, name)?]
     } else {
         let leader = leader(GroupId::CONTROLLER);
         logs.push(GroupId::CONTROLLER);
         reports.push(LogReport { topic: None, partition: None, leader, under_replicated: None, state: None });
-        rooms.image().topics.values().cloned().collect()
+        handles.image().topics.values().cloned().collect()
     };
     for topic in topics {
         for (number, partition) in (0..).zip(&topic.partitions) {
@@ -143,13 +143,13 @@ pub async fn logs(
                 topic: Some(topic.name.clone()),
                 partition: Some(number),
                 leader: leader(partition.group),
-                under_replicated: Some(rooms.monitor.is_under_replicated(partition)),
+                under_replicated: Some(handles.monitor.is_under_replicated(partition)),
                 state: None,
             });
         }
     }
 
-    let mut states = rooms.log.states(logs.clone(), position).await;
+    let mut states = handles.log.states(logs.clone(), position).await;
     for (report, log) in reports.iter_mut().zip(logs) {
         report.state = states.remove(&log).map(LeaderReport::from);
     }
@@ -163,18 +163,18 @@ pub async fn logs(
             description = "The topic or partition does not exist, a parameter is invalid, or a leader does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn search_records(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InQuery(wanted): InQuery<RecordSearch>,
 ) -> Result<Json<FoundRecords>, Problem> {
-    let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
-    let from = position(&rooms, wanted.from.as_deref(), SeekTo::Start)?;
+    let topic = handles.access.authorize(&caller, Read, topics::find(&handles, &topic)?)?;
+    let from = position(&handles, wanted.from.as_deref(), SeekTo::Start)?;
     let filter = RecordFilter { key: wanted.key, header: wanted.header, value: wanted.value };
     let mut search = Search::new(topic, wanted.partition, from, filter, &wanted.resume)?;
 
     let limit = wanted.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
-    let records = rooms.log.search(&mut search, limit).await?;
+    let records = handles.log.search(&mut search, limit).await?;
     Ok(Json(FoundRecords { records, resume: search.resume_token() }))
 }
 
@@ -183,14 +183,14 @@ pub async fn search_records(
     responses((status = 200, description = "The newest records", body = NewestRecords),
         (status = "default", description = "The topic or partition does not exist, or `resume` is not from a response", body = Problem, content_type = "application/problem+json")))]
 pub async fn tail(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InQuery(wanted): InQuery<Following>,
 ) -> Result<Json<NewestRecords>, Problem> {
-    let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
+    let topic = handles.access.authorize(&caller, Read, topics::find(&handles, &topic)?)?;
     let mut tail = Tail::new(&topic, wanted.partition, &wanted.resume)?;
-    let records = rooms.log.newest(&mut tail).await;
+    let records = handles.log.newest(&mut tail).await;
     Ok(Json(NewestRecords { records, resume: tail.resume_token() }))
 }
 
@@ -201,17 +201,17 @@ pub async fn tail(
         (status = "default", description = "The record does not exist, or its leader does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn record(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath((topic, partition, offset)): InPath<(String, usize, i64)>,
 ) -> Result<Json<LabelledRecord>, Problem> {
-    let topic = rooms.access.authorize(&caller, Read, topics::find(&rooms, &topic)?)?;
-    Ok(Json(rooms.log.record(&topic, partition, offset).await?))
+    let topic = handles.access.authorize(&caller, Read, topics::find(&handles, &topic)?)?;
+    Ok(Json(handles.log.record(&topic, partition, offset).await?))
 }
 
-fn position(rooms: &Rooms, text: Option<&str>, default: SeekTo) -> Result<Whence, Problem> {
+fn position(handles: &NodeHandles, text: Option<&str>, default: SeekTo) -> Result<Whence, Problem> {
     let Some(text) = text else { return Ok(Whence::At(default)) };
-    Whence::parse(text, rooms.clock().wall_ms()).map_err(|error| Problem::bad_request(error.to_string()))
+    Whence::parse(text, handles.clock().wall_ms()).map_err(|error| Problem::bad_request(error.to_string()))
 }
 
 impl From<LogState> for LeaderReport {

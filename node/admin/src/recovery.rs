@@ -4,8 +4,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use node_cluster::access::Caller;
+use node_services::handles::NodeHandles;
 use node_services::recovery::{PlanError, RecoveryError, RecoveryReport, RecoveryRequest};
-use node_services::rooms::Rooms;
 
 use super::problem::{InBody, Problem};
 
@@ -36,9 +36,9 @@ impl From<RecoveryError> for Problem {
         (status = "default", description = "The recovery did not start, or was interrupted and must be repeated",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn recover(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(request): InBody<RecoveryRequest>,
 ) -> Result<Json<RecoveryReport>, Problem> {
-    Ok(Json(rooms.recovery.recover(&caller, &request).await?))
+    Ok(Json(handles.recovery.recover(&caller, &request).await?))
 }

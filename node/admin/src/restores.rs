@@ -10,7 +10,7 @@ use model::limits::ENTRY_BYTES_MAX;
 use node_cluster::access::Caller;
 use node_delivery::StreamError;
 use node_queues::{NotRestored, RestoreRequest};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -49,11 +49,11 @@ impl From<NotRestored> for Problem {
         (status = "default", description = "The restore did not start", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn begin(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(request): InBody<RestoreRequest>,
 ) -> Result<Json<Value>, Problem> {
-    let plan = rooms.queues.restore().begin(&caller, request).await?;
+    let plan = handles.queues.restore().begin(&caller, request).await?;
     Ok(Json(json!(plan)))
 }
 
@@ -64,7 +64,7 @@ pub async fn begin(
         (status = "default", description = "The part may not have been stored", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn step(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(id): InPath<String>,
     InBody(body): InBody<RestoreStep>,
@@ -73,6 +73,6 @@ pub async fn step(
     let bytes = STANDARD
         .decode(body.step)
         .map_err(|error| Problem::bad_request(format!("'step' is not valid base64: {error}")))?;
-    rooms.queues.restore().advance(&caller, topic, bytes.into()).await?;
+    handles.queues.restore().advance(&caller, topic, bytes.into()).await?;
     Ok(Json(json!({})))
 }

@@ -8,10 +8,10 @@ use axum::routing::get;
 use axum::{Json, Router};
 use model::controller::security::Role;
 use node_cluster::access::{AccessKind, RequiredAccess};
+use node_services::handles::NodeHandles;
 use node_services::manifest::{APPLY_ACCESS, EXPORT_ACCESS};
 use node_services::migrations::{MIGRATE_ACCESS, STEPS_BYTES_MAX};
 use node_services::recovery::RECOVER_ACCESS;
-use node_services::rooms::Rooms;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -24,7 +24,7 @@ use super::{
     recovery, restores, security, send, status, tokens, topics, topology, transactions, users,
 };
 
-type Group = OpenApiRouter<Rooms>;
+type Group = OpenApiRouter<NodeHandles>;
 
 #[derive(OpenApi)]
 #[openapi(
@@ -35,17 +35,17 @@ type Group = OpenApiRouter<Rooms>;
 struct Document;
 
 /// The console's pages name their needs themselves.
-pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
-    let guard = Guard::new(rooms.access.clone());
+pub fn all(handles: NodeHandles, console: Router<NodeHandles>) -> Router {
+    let guard = Guard::new(handles.access.clone());
     let behind = |need| from_fn_with_state(guard.needing(need), guard::pass);
     let for_anybody = from_fn_with_state(guard.clone(), guard::pass);
 
     let mut documented = probes().merge(public().route_layer(for_anybody.clone()));
     let metrics = Group::new().routes(routes!(status::metrics));
-    let is_public = rooms.access.settings().has_public_metrics;
+    let is_public = handles.access.settings().has_public_metrics;
     documented = documented.merge(if is_public { metrics } else { metrics.route_layer(behind(RequiredAccess::VIEW)) });
     let of_nats = Group::new().routes(routes!(nats::varz)).routes(routes!(nats::jsz));
-    documented = documented.merge(match rooms.access.settings().has_public_nats_monitoring {
+    documented = documented.merge(match handles.access.settings().has_public_nats_monitoring {
         true => of_nats.route_layer(from_fn_with_state(guard.clone(), guard::pass_unasked)),
         false => of_nats.route_layer(behind(RequiredAccess::VIEW)),
     });
@@ -61,15 +61,15 @@ pub fn all(rooms: Rooms, console: Router<Rooms>) -> Router {
     pages
         .merge(console)
         .route("/v1/openapi.json", get(async move || Json(document)).route_layer(behind(RequiredAccess::VIEW)))
-        .merge(management::routes(&rooms, |group, need| group.route_layer(behind(need))))
+        .merge(management::routes(&handles, |group, need| group.route_layer(behind(need))))
         .fallback(async move || Problem::not_found(unknown))
         .method_not_allowed_fallback(async || {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "this endpoint does not support the request's HTTP method")
         })
-        .layer(from_fn_with_state(rooms.clone(), foreign::refuse))
-        .layer(from_fn_with_state(rooms.clone(), status::timed))
+        .layer(from_fn_with_state(handles.clone(), foreign::refuse))
+        .layer(from_fn_with_state(handles.clone(), status::timed))
         .layer(from_fn(listener::pause_deadline))
-        .with_state(rooms)
+        .with_state(handles)
 }
 
 fn groups() -> [(RequiredAccess, Group); 12] {

@@ -6,7 +6,7 @@ use model::NodeId;
 use model::controller::security::Authorization;
 use node_cluster::access::Caller;
 use node_cluster::{SecuritySwitch, SwitchChange};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -60,9 +60,9 @@ pub struct Requirement {
 /// Returns the status of TLS, authentication and authorization
 #[utoipa::path(get, path = "/v1/security", tag = "security", operation_id = "describe_security",
     responses((status = 200, description = "The security requirements and the CA", body = SecurityReport)))]
-pub async fn describe(State(rooms): State<Rooms>) -> Json<SecurityReport> {
-    let switches = rooms.access.switches();
-    let security = rooms.image().security().clone();
+pub async fn describe(State(handles): State<NodeHandles>) -> Json<SecurityReport> {
+    let switches = handles.access.switches();
+    let security = handles.image().security().clone();
     Json(SecurityReport {
         tls_required: switches.tls_required,
         login_required: switches.requires_login(),
@@ -78,8 +78,8 @@ pub async fn describe(State(rooms): State<Rooms>) -> Json<SecurityReport> {
 #[utoipa::path(get, path = "/v1/tls/ca", tag = "security", operation_id = "read_ca",
     responses((status = 200, description = "The certificates in PEM", body = String, content_type = "text/plain"),
         (status = "default", description = "The cluster has no CA", body = Problem, content_type = "application/problem+json")))]
-pub async fn authority(State(rooms): State<Rooms>) -> Result<String, Problem> {
-    let security = rooms.image().security().clone();
+pub async fn authority(State(handles): State<NodeHandles>) -> Result<String, Problem> {
+    let security = handles.image().security().clone();
     let pem: String = security.authority.iter().chain(&security.next_authority).map(|ca| &*ca.certificate).collect();
     if pem.is_empty() {
         return Err(Problem::not_found("the cluster has no CA: run `flotilla tls init` to create one"));
@@ -93,8 +93,11 @@ pub async fn authority(State(rooms): State<Rooms>) -> Result<String, Problem> {
         (status = "default",
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn init(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.security().make_authority(&caller).await? }))
+pub async fn init(
+    State(handles): State<NodeHandles>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Changed>, Problem> {
+    Ok(Json(Changed { lagging: handles.cluster.security().make_authority(&caller).await? }))
 }
 
 /// Rotates the CA: the first request adds a new CA, and the second request switches to it
@@ -104,10 +107,10 @@ pub async fn init(State(rooms): State<Rooms>, Extension(caller): Extension<Calle
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn rotate(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.security().rotate_authority(&caller).await? }))
+    Ok(Json(Changed { lagging: handles.cluster.security().rotate_authority(&caller).await? }))
 }
 
 /// Sets whether clients must use TLS
@@ -116,12 +119,12 @@ pub async fn rotate(
         (status = "default", description = "With status 409, `causes` lists the clients that would be rejected",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn require_tls(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Requirement>,
 ) -> Result<Json<Changed>, Problem> {
     Ok(Json(Changed {
-        lagging: rooms.cluster.security().set_switch(&caller, SecuritySwitch::Tls, wanted.throw()).await?,
+        lagging: handles.cluster.security().set_switch(&caller, SecuritySwitch::Tls, wanted.throw()).await?,
     }))
 }
 
@@ -131,12 +134,12 @@ pub async fn require_tls(
         (status = "default", description = "With status 409, `causes` lists the clients that would be rejected",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn require_login(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Requirement>,
 ) -> Result<Json<Changed>, Problem> {
     Ok(Json(Changed {
-        lagging: rooms.cluster.security().set_switch(&caller, SecuritySwitch::Login, wanted.throw()).await?,
+        lagging: handles.cluster.security().set_switch(&caller, SecuritySwitch::Login, wanted.throw()).await?,
     }))
 }
 

@@ -13,7 +13,7 @@ use node_base::message::properties;
 use node_cluster::access::{Caller, Write};
 use node_cluster::log::{NewRecord, ProduceError};
 use node_queues::publication::{InvalidMessage, NotConfirmed, PublishOutcome, PublishRequest};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -118,7 +118,7 @@ pub struct PublishedMessage {
             description = "The topic does not exist or rejects the record; with status 503, it may have been stored",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn produce(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InBody(record): InBody<RecordToProduce>,
@@ -126,7 +126,7 @@ pub async fn produce(
     let key = record.key.map(|key| record.encoding.decode("key", key)).transpose()?;
     let value = record.value.map(|value| record.encoding.decode("value", value)).transpose()?;
     let headers = record.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    let topic = rooms.access.authorize(&caller, Write, topics::find(&rooms, &topic)?)?;
+    let topic = handles.access.authorize(&caller, Write, topics::find(&handles, &topic)?)?;
     let new = NewRecord {
         topic,
         writer: &caller,
@@ -136,7 +136,7 @@ pub async fn produce(
         headers,
     };
 
-    let admitted = rooms.log.admit_record(&new)?;
+    let admitted = handles.log.admit_record(&new)?;
     let partition = admitted.partition();
     if record.dry_run {
         return Ok(Json(ProducedRecord { partition, offset: None }));
@@ -154,7 +154,7 @@ pub async fn produce(
         (status = "default", description = "The message is rejected, it is unroutable, or a queue did not confirm it",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn publish(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(message): InBody<MessageToPublish>,
 ) -> Result<Json<PublishedMessage>, Problem> {
@@ -164,7 +164,7 @@ pub async fn publish(
     let body = message.body_encoding.decode("body", message.body)?;
     let request = PublishRequest::new(&caller, vhost, &message.exchange, &message.routing_key, &properties, body)?;
 
-    let routing = rooms.queues.admit(request)?.route().await?;
+    let routing = handles.queues.admit(request)?.route().await?;
     let queues = routing.queues().map(|queue| queue.name.clone()).collect();
     let is_routed = if message.dry_run {
         routing.unroutable().is_none()

@@ -9,16 +9,16 @@ use node_base::metrics::{ApiLabel, ConsumerGroupLabel, CursorLabel, CursorRow, G
 use node_delivery::{CursorFigures, NamedCursorReport, ReportDepth};
 use node_groups::ConsumerGroup;
 use node_queues::QueueStats;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use tokio::time::Instant;
 
 /// Counts a request and its seconds by route, so that clients cannot make up labels.
-pub async fn timed(State(rooms): State<Rooms>, request: Request, next: Next) -> Response {
+pub async fn timed(State(handles): State<NodeHandles>, request: Request, next: Next) -> Response {
     let api = request.extensions().get::<MatchedPath>().map_or("other", MatchedPath::as_str).to_owned().into();
     let started = Instant::now();
     let response = next.run(request).await;
     let label = ApiLabel { protocol: "admin", api };
-    rooms.metrics().requests.get_or_create(&label).observe(started.elapsed().as_secs_f64());
+    handles.metrics().requests.get_or_create(&label).observe(started.elapsed().as_secs_f64());
     response
 }
 
@@ -33,8 +33,8 @@ pub async fn live() -> &'static str {
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "The node is ready", body = String, content_type = "text/plain"),
     (status = 503, description = "Why the node is not ready", body = String, content_type = "text/plain")))]
-pub async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
-    let readiness = rooms.cluster.health().readiness();
+pub async fn ready(State(handles): State<NodeHandles>) -> (StatusCode, String) {
+    let readiness = handles.cluster.health().readiness();
     match readiness.ready {
         true => (StatusCode::OK, "ready\n".to_owned()),
         false => (StatusCode::SERVICE_UNAVAILABLE, readiness.reason + "\n"),
@@ -44,29 +44,29 @@ pub async fn ready(State(rooms): State<Rooms>) -> (StatusCode, String) {
 /// Returns this node's metrics in the OpenMetrics text format
 #[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, description = "This node's metrics", body = String,
     content_type = "application/openmetrics-text")))]
-pub async fn metrics(State(rooms): State<Rooms>) -> Response {
+pub async fn metrics(State(handles): State<NodeHandles>) -> Response {
     // A client's DeleteRecords past the log end also makes a dead entry, which is no bug.
     let checks = InvariantId::ALL.iter().filter(|id| **id != InvariantId::DeadEntry);
-    rooms.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
-    rooms.access.show_days_left();
-    refresh_rafts(&rooms);
+    handles.metrics().raft.broken_invariants.set(checks.map(|id| invariants::broken(*id) as i64).sum());
+    handles.access.show_days_left();
+    refresh_rafts(&handles);
     let ((), coordinated, logs) = tokio::join!(
-        Box::pin(rooms.monitor.show_health()),
-        rooms.groups.groups_coordinated_here(),
-        rooms.queues.delivery().reports().reports_here(ReportDepth::Ages)
+        Box::pin(handles.monitor.show_health()),
+        handles.groups.groups_coordinated_here(),
+        handles.queues.delivery().reports().reports_here(ReportDepth::Ages)
     );
-    Box::pin(rooms.monitor.show_group_losses(&coordinated)).await;
-    rooms.monitor.show_consumers(&coordinated.groups, &logs);
-    refresh_lags(&rooms, coordinated.groups);
-    refresh_cursors(&rooms, logs.cursors);
-    refresh_queues(&rooms);
+    Box::pin(handles.monitor.show_group_losses(&coordinated)).await;
+    handles.monitor.show_consumers(&coordinated.groups, &logs);
+    refresh_lags(&handles, coordinated.groups);
+    refresh_cursors(&handles, logs.cursors);
+    refresh_queues(&handles);
     let kind = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
-    (kind, rooms.metrics().encode()).into_response()
+    (kind, handles.metrics().encode()).into_response()
 }
 
 /// Each node reports the lags of the groups that it coordinates, so that each group appears once in the cluster.
-fn refresh_lags(rooms: &Rooms, groups: Vec<ConsumerGroup>) {
-    let lags = &rooms.metrics().lags;
+fn refresh_lags(handles: &NodeHandles, groups: Vec<ConsumerGroup>) {
+    let lags = &handles.metrics().lags;
     lags.records.clear();
     lags.seconds.clear();
     lags.members.clear();
@@ -83,17 +83,17 @@ fn refresh_lags(rooms: &Rooms, groups: Vec<ConsumerGroup>) {
 }
 
 /// Each node reports the named cursors of the logs that it leads.
-fn refresh_cursors(rooms: &Rooms, led: Vec<NamedCursorReport>) {
+fn refresh_cursors(handles: &NodeHandles, led: Vec<NamedCursorReport>) {
     let row = |cursor: NamedCursorReport| {
         let CursorFigures { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds, .. } = cursor.figures?;
         let label = CursorLabel { cursor: cursor.name, topic: cursor.topic, partition: cursor.partition };
         Some((label, CursorRow { unread, pending, lost, dead, dead_waiting, consumers, lag_seconds }))
     };
-    rooms.metrics().lags.cursors.show(&led.into_iter().filter_map(row).collect());
+    handles.metrics().lags.cursors.show(&led.into_iter().filter_map(row).collect());
 }
 
 /// Each node reports the queues that it leads. What a stream retains is no backlog, so streams are left out.
-fn refresh_queues(rooms: &Rooms) {
+fn refresh_queues(handles: &NodeHandles) {
     let row = |stats: QueueStats| {
         let QueueStats { counts, dead, traffic } = stats;
         QueueRow {
@@ -109,26 +109,26 @@ fn refresh_queues(rooms: &Rooms) {
         }
     };
     let led =
-        rooms.queues.delivery().reports().queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
-    rooms
+        handles.queues.delivery().reports().queues_led_here(None).into_iter().filter(|(queue, _)| !queue.is_stream());
+    handles
         .metrics()
         .queues
         .show(led.map(|(queue, stats)| ((queue.vhost.clone(), queue.name.clone()), row(stats))).collect());
 }
 
 /// Leader and term of each raft are read when asked for, so that a group that left leaves the page too.
-fn refresh_rafts(rooms: &Rooms) {
-    let raft = &rooms.metrics().raft;
+fn refresh_rafts(handles: &NodeHandles) {
+    let raft = &handles.metrics().raft;
     let term = &raft.term;
     let leader = &raft.leader;
     let is_leader = &raft.is_leader;
     term.clear();
     leader.clear();
     is_leader.clear();
-    for report in rooms.cluster.replicas().groups() {
+    for report in handles.cluster.replicas().groups() {
         let label = GroupLabel { group: report.group.0 };
-        let led_by = rooms.leader(report.group).node;
-        let leads = led_by == Some(rooms.node_id());
+        let led_by = handles.leader(report.group).node;
+        let leads = led_by == Some(handles.node_id());
         term.get_or_create(&label).set(i64::try_from(report.term).unwrap_or(i64::MAX));
         leader.get_or_create(&label).set(led_by.map_or(0, |node| node.0.into()));
         is_leader.get_or_create(&label).set(leads.into());

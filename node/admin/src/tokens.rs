@@ -4,7 +4,7 @@
 use axum::Json;
 use axum::extract::State;
 use node_cluster::access::{Access, TokenRefusal};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -44,21 +44,21 @@ pub struct TokenReport {
         (status = "default", description = "The node rejects the token (422), or the caller is not an administrator",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn check(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InBody(request): InBody<TokenCheck>,
 ) -> Result<Json<TokenReport>, Problem> {
     let port = request.port.as_deref();
     if port.is_some_and(|port| !TOKEN_PORTS.contains(&port)) {
         return Err(Problem::bad_request(format!("the port must be one of {}", TOKEN_PORTS.join(", "))));
     }
-    match rooms.access.tokens().check_token(request.token.as_bytes(), port).await {
+    match handles.access.tokens().check_token(request.token.as_bytes(), port).await {
         Ok(token) => Ok(Json(TokenReport {
             user: token.principal.name().to_owned(),
             issuer: token.issuer,
             subject: token.subject,
             expires_ms: token.expires_ms,
         })),
-        Err(refusal) => Err(Problem::unprocessable(format!("node {} rejects the token: {refusal}", rooms.node_id()))),
+        Err(refusal) => Err(Problem::unprocessable(format!("node {} rejects the token: {refusal}", handles.node_id()))),
     }
 }
 

@@ -9,7 +9,7 @@ use model::controller::{ConfigResource, NewTopic, Source, Topic};
 use node_base::config::units::kafka_setting;
 use node_cluster::access::Caller;
 use node_cluster::{SettingChanged, random_topic_id};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -71,17 +71,17 @@ pub struct TopicConfigsChange {
 impl TopicConfigsChange {
     pub async fn apply(
         self,
-        rooms: &Rooms,
+        handles: &NodeHandles,
         caller: &Caller,
         resource: ConfigResource,
     ) -> Result<Json<Vec<SettingChanged>>, Problem> {
         let set = without_units(self.set)?;
-        Ok(Json(rooms.cluster.settings().change_configs(caller, resource, set, self.unset, self.dry_run).await?))
+        Ok(Json(handles.cluster.settings().change_configs(caller, resource, set, self.unset, self.dry_run).await?))
     }
 }
 
-pub fn find(rooms: &Rooms, name: &str) -> Result<Arc<Topic>, Problem> {
-    rooms.image().topic(name).cloned().ok_or_else(|| Problem::not_found(format!("there is no topic {name}")))
+pub fn find(handles: &NodeHandles, name: &str) -> Result<Arc<Topic>, Problem> {
+    handles.image().topic(name).cloned().ok_or_else(|| Problem::not_found(format!("there is no topic {name}")))
 }
 
 fn without_units(mut configs: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Problem> {
@@ -97,7 +97,7 @@ fn without_units(mut configs: BTreeMap<String, String>) -> Result<BTreeMap<Strin
         (status = "default", description = "The topic exists, or its name, a number or a config is rejected",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn create_topic(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<TopicToCreate>,
 ) -> Result<Json<TopicCreated>, Problem> {
@@ -106,7 +106,7 @@ pub async fn create_topic(
     topic.replication = wanted.replicas.unwrap_or(topic.replication);
     topic.configs.extend(without_units(wanted.configs)?);
 
-    let created = rooms.cluster.topics().create(&caller, topic, wanted.dry_run).await?;
+    let created = handles.cluster.topics().create(&caller, topic, wanted.dry_run).await?;
     Ok(Json(TopicCreated { name: created.name, partitions: created.partitions, replicas: created.replication }))
 }
 
@@ -116,12 +116,12 @@ pub async fn create_topic(
     responses((status = 200, description = "The topic is deleted", body = Nothing),
         (status = "default", description = "The topic does not exist, or may not be deleted", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_topic(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InBody(Nothing {}): InBody<Nothing>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.cluster.topics().delete(&caller, find(&rooms, &topic)?.id).await?;
+    handles.cluster.topics().delete(&caller, find(&handles, &topic)?.id).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -131,12 +131,12 @@ pub async fn delete_topic(
         body = Vec<TopicConfig>),
         (status = "default", description = "The topic does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn topic_configs(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(topic): InPath<String>,
 ) -> Result<Json<Vec<TopicConfig>>, Problem> {
-    let topic = find(&rooms, &topic)?;
+    let topic = find(&handles, &topic)?;
     let mut configs = Vec::new();
-    for config in rooms.image().configs().describe_topic(&topic, Some(rooms.node_id()), &Default::default()) {
+    for config in handles.image().configs().describe_topic(&topic, Some(handles.node_id()), &Default::default()) {
         configs.push(TopicConfig { key: config.name, value: config.value, set: config.source == Source::Topic });
     }
     Ok(Json(configs))
@@ -150,10 +150,10 @@ pub async fn topic_configs(
             description = "The topic does not exist, or a key or a value is rejected; nothing is changed",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn change_topic_configs(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(topic): InPath<String>,
     InBody(change): InBody<TopicConfigsChange>,
 ) -> Result<Json<Vec<SettingChanged>>, Problem> {
-    change.apply(&rooms, &caller, ConfigResource::Topic(topic)).await
+    change.apply(&handles, &caller, ConfigResource::Topic(topic)).await
 }

@@ -8,7 +8,7 @@ use node_queues::{
     BindingReport, ExchangeDeclaration, ExchangeReport, PolicyDeclaration, PolicyReport, QueueDeclaration, QueueReport,
     Streams, VhostReport,
 };
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -51,10 +51,10 @@ impl Deletion {
 
 /// Lists the queues
 #[utoipa::path(get, path = "/v1/queues", tag = "queues", params(OneQueue), responses((status = 200, description = "The queues, sorted by name", body = Vec<QueueReport>)))]
-pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
-    let Some(name) = only.queue else { return Json(rooms.queues.reports().queues().await) };
-    match rooms.queues.topology().queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
-        Some(queue) => Json(vec![rooms.queues.reports().queue(&queue).await]),
+pub async fn queues(State(handles): State<NodeHandles>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<QueueReport>> {
+    let Some(name) = only.queue else { return Json(handles.queues.reports().queues().await) };
+    match handles.queues.topology().queue(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), &name) {
+        Some(queue) => Json(vec![handles.queues.reports().queue(&queue).await]),
         None => Json(Vec::new()),
     }
 }
@@ -65,11 +65,11 @@ pub async fn queues(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>
         (status = "default", description = "The declaration is rejected, or the queue exists with other arguments",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_queue(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<QueueDeclaration>,
 ) -> Result<Json<QueueReport>, Problem> {
-    Ok(Json(rooms.queues.reports().declare_wanted_queue(&caller, wanted).await?))
+    Ok(Json(handles.queues.reports().declare_wanted_queue(&caller, wanted).await?))
 }
 
 /// Deletes a queue with its messages and bindings
@@ -78,20 +78,20 @@ pub async fn declare_queue(
     responses((status = 200, description = "The queue is deleted", body = Nothing),
         (status = "default", description = "The queue does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_queue(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(queue): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.topology().delete_queue(&caller, deletion.vhost(), &queue).await?;
+    handles.queues.topology().delete_queue(&caller, deletion.vhost(), &queue).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Reports whether declaring a queue of the type `stream` creates a RabbitMQ stream
 #[utoipa::path(get, path = "/v1/cluster/streams", tag = "queues", responses((status = 200,
     description = "The current setting", body = Streams)))]
-pub async fn streams(State(rooms): State<Rooms>) -> Json<Streams> {
-    Json(Streams { enabled: rooms.image().streams().streams_enabled() })
+pub async fn streams(State(handles): State<NodeHandles>) -> Json<Streams> {
+    Json(Streams { enabled: handles.image().streams().streams_enabled() })
 }
 
 /// Sets whether declaring a queue of the type `stream` creates a RabbitMQ stream
@@ -100,18 +100,18 @@ pub async fn streams(State(rooms): State<Rooms>) -> Json<Streams> {
         (status = "default", description = "The cluster's upgrade is not finalized, or the controller does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn switch_streams(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<Streams>,
 ) -> Result<Json<Streams>, Problem> {
-    rooms.queues.topology().switch_streams(&caller, wanted).await?;
+    handles.queues.topology().switch_streams(&caller, wanted).await?;
     Ok(Json(wanted))
 }
 
 /// Lists the virtual hosts
 #[utoipa::path(get, path = "/v1/vhosts", tag = "queues", responses((status = 200, description = "The virtual hosts, sorted by name", body = Vec<VhostReport>)))]
-pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
-    Json(rooms.queues.reports().vhosts())
+pub async fn vhosts(State(handles): State<NodeHandles>) -> Json<Vec<VhostReport>> {
+    Json(handles.queues.reports().vhosts())
 }
 
 /// Creates a virtual host; succeeds if it exists
@@ -120,11 +120,11 @@ pub async fn vhosts(State(rooms): State<Rooms>) -> Json<Vec<VhostReport>> {
         (status = "default", description = "The virtual host is rejected", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn add_vhost(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<NewVhost>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.topology().add_vhost(&caller, &wanted.name).await?;
+    handles.queues.topology().add_vhost(&caller, &wanted.name).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -133,18 +133,18 @@ pub async fn add_vhost(
     responses((status = 200, description = "The virtual host is deleted", body = Nothing),
         (status = "default", description = "The virtual host does not exist, or is the default one", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_vhost(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(vhost): InPath<String>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.topology().drop_vhost(&caller, &vhost).await?;
+    handles.queues.topology().drop_vhost(&caller, &vhost).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Lists the policies
 #[utoipa::path(get, path = "/v1/policies", tag = "queues", responses((status = 200, description = "The policies, sorted by virtual host and name", body = Vec<PolicyReport>)))]
-pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
-    Json(rooms.queues.topology().policy_reports())
+pub async fn policies(State(handles): State<NodeHandles>) -> Json<Vec<PolicyReport>> {
+    Json(handles.queues.topology().policy_reports())
 }
 
 /// Creates or replaces a policy
@@ -153,11 +153,11 @@ pub async fn policies(State(rooms): State<Rooms>) -> Json<Vec<PolicyReport>> {
         (status = "default", description = "The policy is rejected", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn set_policy(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<PolicyDeclaration>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.topology().set_policy(&caller, wanted).await?;
+    handles.queues.topology().set_policy(&caller, wanted).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -167,19 +167,19 @@ pub async fn set_policy(
     responses((status = 200, description = "The policy is deleted", body = Nothing),
         (status = "default", description = "The policy does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_policy(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(policy): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.topology().drop_policy(&caller, deletion.vhost(), &policy).await?;
+    handles.queues.topology().drop_policy(&caller, deletion.vhost(), &policy).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Lists the exchanges
 #[utoipa::path(get, path = "/v1/exchanges", tag = "queues", responses((status = 200, description = "The exchanges, sorted by name", body = Vec<ExchangeReport>)))]
-pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> {
-    Json(rooms.queues.reports().exchanges())
+pub async fn exchanges(State(handles): State<NodeHandles>) -> Json<Vec<ExchangeReport>> {
+    Json(handles.queues.reports().exchanges())
 }
 
 /// Declares an exchange; succeeds if an equivalent one exists
@@ -188,11 +188,11 @@ pub async fn exchanges(State(rooms): State<Rooms>) -> Json<Vec<ExchangeReport>> 
         (status = "default", description = "The declaration is rejected, or the exchange exists with other arguments",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn declare_exchange(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<ExchangeDeclaration>,
 ) -> Result<Json<ExchangeReport>, Problem> {
-    Ok(Json(rooms.queues.reports().declare_wanted_exchange(&caller, wanted).await?))
+    Ok(Json(handles.queues.reports().declare_wanted_exchange(&caller, wanted).await?))
 }
 
 /// Deletes an exchange with its bindings
@@ -201,21 +201,24 @@ pub async fn declare_exchange(
     responses((status = 200, description = "The exchange is deleted", body = Nothing),
         (status = "default", description = "The exchange does not exist, or is in use", body = Problem, content_type = "application/problem+json")))]
 pub async fn delete_exchange(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(exchange): InPath<String>,
     InBody(deletion): InBody<Deletion>,
 ) -> Result<Json<Nothing>, Problem> {
-    rooms.queues.topology().delete_exchange(&caller, deletion.vhost(), &exchange, deletion.if_unused).await?;
+    handles.queues.topology().delete_exchange(&caller, deletion.vhost(), &exchange, deletion.if_unused).await?;
     Ok(Json(Nothing {}))
 }
 
 /// Lists the bindings
 #[utoipa::path(get, path = "/v1/bindings", tag = "queues", params(OneQueue), responses((status = 200, description = "The bindings, sorted by exchange and key", body = Vec<BindingReport>)))]
-pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueue>) -> Json<Vec<BindingReport>> {
+pub async fn bindings(
+    State(handles): State<NodeHandles>,
+    InQuery(only): InQuery<OneQueue>,
+) -> Json<Vec<BindingReport>> {
     Json(match only.queue {
-        Some(name) => rooms.queues.reports().bindings_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
-        None => rooms.queues.reports().bindings(),
+        Some(name) => handles.queues.reports().bindings_of(only.vhost.as_deref().unwrap_or(DEFAULT_VHOST), name),
+        None => handles.queues.reports().bindings(),
     })
 }
 
@@ -224,12 +227,12 @@ pub async fn bindings(State(rooms): State<Rooms>, InQuery(only): InQuery<OneQueu
     responses((status = 200, description = "The binding exists", body = Nothing),
         (status = "default", description = "The source or the destination does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn bind(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<BindingReport>,
 ) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    rooms.queues.topology().bind(&caller, &vhost, wanted.into()).await?;
+    handles.queues.topology().bind(&caller, &vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }
 
@@ -239,11 +242,11 @@ pub async fn bind(
         (status = "default", description = "The request is rejected", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn unbind(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(wanted): InBody<BindingReport>,
 ) -> Result<Json<Nothing>, Problem> {
     let vhost = wanted.vhost.clone();
-    rooms.queues.topology().unbind(&caller, &vhost, wanted.into()).await?;
+    handles.queues.topology().unbind(&caller, &vhost, wanted.into()).await?;
     Ok(Json(Nothing {}))
 }

@@ -4,8 +4,8 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use node_cluster::access::Caller;
 use node_groups::{NotAborted, TransactionFilter, TransactionReport};
+use node_services::handles::NodeHandles;
 use node_services::monitor::HeldPartition;
-use node_services::rooms::Rooms;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -30,11 +30,11 @@ pub struct WhichTransactions {
         headers(("flotilla-incomplete" = String,
             description = "Present if transactions may be missing; contains the reason")))))]
 pub async fn list_transactions(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InQuery(which): InQuery<WhichTransactions>,
 ) -> GatheredJson<TransactionReport> {
     let filter = if which.all == Some(true) { TransactionFilter::All } else { TransactionFilter::Unfinished };
-    GatheredJson(rooms.groups.transactions(filter).await)
+    GatheredJson(handles.groups.transactions(filter).await)
 }
 
 /// Returns a transactional id and its latest transaction
@@ -43,10 +43,10 @@ pub async fn list_transactions(
         (status = "default", description = "There is no such id, or its coordinator does not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn describe_transaction(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(id): InPath<String>,
 ) -> Result<Json<TransactionReport>, Problem> {
-    let found = rooms.groups.transaction(&id).await?;
+    let found = handles.groups.transaction(&id).await?;
     found.map(Json).ok_or_else(|| Problem::not_found(format!("there is no transactional id \"{id}\"")))
 }
 
@@ -58,12 +58,12 @@ pub async fn describe_transaction(
             description = "There is no such id, no transaction is open, or the coordinator does not respond",
             body = Problem, content_type = "application/problem+json")))]
 pub async fn abort_transaction(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(id): InPath<String>,
     InBody(trial): InBody<Trial>,
 ) -> Result<Json<TransactionReport>, Problem> {
-    Ok(Json(rooms.groups.abort_transaction(&caller, &id, trial.dry_run).await?))
+    Ok(Json(handles.groups.abort_transaction(&caller, &id, trial.dry_run).await?))
 }
 
 /// Lists the partitions of a topic in which an open transaction blocks consumers of committed records
@@ -73,11 +73,11 @@ pub async fn abort_transaction(
             description = "Present if partitions may be missing; contains the reason"))),
         (status = "default", description = "The topic does not exist", body = Problem, content_type = "application/problem+json")))]
 pub async fn held_partitions(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     InPath(topic): InPath<String>,
 ) -> Result<GatheredJson<HeldPartition>, Problem> {
-    let topic = topics::find(&rooms, &topic)?;
-    Ok(GatheredJson(rooms.monitor.held_partitions(Some(&topic)).await))
+    let topic = topics::find(&handles, &topic)?;
+    Ok(GatheredJson(handles.monitor.held_partitions(Some(&topic)).await))
 }
 
 impl From<NotAborted> for Problem {

@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use model::controller::security::{Password, Presence, Role, SecurityChange, User, UserChange};
 use model::controller::topology::DEFAULT_VHOST;
 use node_cluster::access::{Caller, UserIdentities, passwords};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -68,8 +68,8 @@ pub struct UserChanged {
     responses((status = 200, description = "The users, sorted by name", body = Vec<UserReport>),
         (status = "default", description = "The caller is not an administrator", body = Problem,
             content_type = "application/problem+json")))]
-pub async fn list(State(rooms): State<Rooms>) -> Json<Vec<UserReport>> {
-    Json(rooms.image().security().users.iter().map(|(name, user)| report(name, user)).collect())
+pub async fn list(State(handles): State<NodeHandles>) -> Json<Vec<UserReport>> {
+    Json(handles.image().security().users.iter().map(|(name, user)| report(name, user)).collect())
 }
 
 fn report(name: &str, user: &User) -> UserReport {
@@ -94,16 +94,16 @@ fn report(name: &str, user: &User) -> UserReport {
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn add(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InBody(mut fields): InBody<UserFields>,
 ) -> Result<Json<UserChanged>, Problem> {
     let name = fields.name.take().ok_or_else(|| Problem::unprocessable("a new user needs a name"))?;
     let is_admin = fields.role.as_deref() == Some(Role::Admin.name());
-    let change = fields.change(&rooms, &name, Presence::Absent).await?;
-    let added = make(&rooms, &caller, &name, change).await?;
+    let change = fields.change(&handles, &name, Presence::Absent).await?;
+    let added = make(&handles, &caller, &name, change).await?;
     if is_admin {
-        rooms.cluster.security().grant_everything(&caller, &name, DEFAULT_VHOST).await;
+        handles.cluster.security().grant_everything(&caller, &name, DEFAULT_VHOST).await;
     }
     Ok(added)
 }
@@ -116,7 +116,7 @@ pub async fn add(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn change(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
     InBody(fields): InBody<UserFields>,
@@ -124,8 +124,8 @@ pub async fn change(
     if fields.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::unprocessable("a user cannot be renamed: create a new user and delete the old user"));
     }
-    let change = fields.change(&rooms, &name, Presence::Present).await?;
-    make(&rooms, &caller, &name, change).await
+    let change = fields.change(&handles, &name, Presence::Present).await?;
+    make(&handles, &caller, &name, change).await
 }
 
 /// Removes a user and closes its connections
@@ -136,11 +136,11 @@ pub async fn change(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn remove(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
 ) -> Result<Json<UserChanged>, Problem> {
-    make(&rooms, &caller, &name, SecurityChange::RemoveUser(name.clone())).await
+    make(&handles, &caller, &name, SecurityChange::RemoveUser(name.clone())).await
 }
 
 /// Closes a user's connections on all nodes and protocols; its clients can authenticate again
@@ -151,11 +151,13 @@ pub async fn remove(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn disconnect(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     InPath(name): InPath<String>,
 ) -> Result<Json<Changed>, Problem> {
-    Ok(Json(Changed { lagging: rooms.cluster.security().secure_one(&caller, SecurityChange::Disconnect(name)).await? }))
+    Ok(Json(Changed {
+        lagging: handles.cluster.security().secure_one(&caller, SecurityChange::Disconnect(name)).await?,
+    }))
 }
 
 /// Imports the users in this node's amqp.users setting, with the operator role and all virtual host permissions
@@ -165,25 +167,25 @@ pub async fn disconnect(
             description = "Nothing changed, or the result is unknown if the controller did not respond", body = Problem,
             content_type = "application/problem+json")))]
 pub async fn adopt(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<String>>, Problem> {
-    Ok(Json(rooms.cluster.security().adopt_users(&caller).await?))
+    Ok(Json(handles.cluster.security().adopt_users(&caller).await?))
 }
 
 async fn make(
-    rooms: &Rooms,
+    handles: &NodeHandles,
     caller: &Caller,
     name: &str,
     change: SecurityChange,
 ) -> Result<Json<UserChanged>, Problem> {
-    let changed = Changed { lagging: rooms.cluster.security().secure_one(caller, change).await? };
-    let is_also_configured = rooms.config().listeners.amqp.users.named().any(|(configured, _)| configured == name);
+    let changed = Changed { lagging: handles.cluster.security().secure_one(caller, change).await? };
+    let is_also_configured = handles.config().listeners.amqp.users.named().any(|(configured, _)| configured == name);
     Ok(Json(UserChanged { changed, is_also_configured }))
 }
 
 impl UserFields {
-    async fn change(self, rooms: &Rooms, name: &str, expected: Presence) -> Result<SecurityChange, Problem> {
+    async fn change(self, handles: &NodeHandles, name: &str, expected: Presence) -> Result<SecurityChange, Problem> {
         let password = match &self.password {
             Some(_) if self.remove_password => {
                 return Err(Problem::unprocessable("set only one of password and remove_password"));
@@ -191,12 +193,12 @@ impl UserFields {
             Some(password) => Some(passwords::keys_of(password).await?),
             None => self.remove_password.then(Password::default),
         };
-        let user = rooms.image().security().users.get(name).cloned().unwrap_or_default();
+        let user = handles.image().security().users.get(name).cloned().unwrap_or_default();
         let tags = self.role.as_deref().map(|role| tags_with(&user, role)).transpose()?;
 
         let Self { issuer, claim, subject, nkey, nkey_vhost, .. } = self;
         let identities = UserIdentities { issuer, claim, subject, nkey, nkey_vhost };
-        let binding = identities.binding_update(&rooms.access)?;
+        let binding = identities.binding_update(&handles.access)?;
         let nkey = identities.nkey_update(&user)?;
         Ok(SecurityChange::PutUser(UserChange { name: name.to_owned(), expected, tags, password, binding, nkey }))
     }

@@ -10,8 +10,8 @@ use node_services::monitor::FindingKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use node_services::handles::NodeHandles;
 pub use node_services::monitor::{Finding, Severity};
-use node_services::rooms::Rooms;
 
 /// A summary of the cluster.
 #[derive(Deserialize, Serialize, ToSchema)]
@@ -113,34 +113,34 @@ struct PartitionView {
 }
 
 /// The cluster in one object.
-pub fn cluster(rooms: &Rooms) -> Cluster {
-    let topics = topics(rooms);
+pub fn cluster(handles: &NodeHandles) -> Cluster {
+    let topics = topics(handles);
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
-    let image = rooms.image();
+    let image = handles.image();
     let used_ids = image.nodes.keys().copied().chain(image.retired.nodes());
     Cluster {
-        cluster_id: rooms.cluster_id(),
-        node_id: rooms.node_id().0,
-        controller: rooms.controller().map(|node| node.0),
+        cluster_id: handles.cluster_id(),
+        node_id: handles.node_id().0,
+        controller: handles.controller().map(|node| node.0),
         topics: topics.len(),
         partitions: partitions().count(),
         leaderless: partitions().filter(|partition| partition.leader.is_none()).count(),
-        founders_missing: rooms.monitor.founders_missing(),
+        founders_missing: handles.monitor.founders_missing(),
         highest_node_id: used_ids.max().map_or(0, |node| node.0),
-        differences: rooms.cluster.digests().differences(),
-        forks: rooms.cluster.health().forks(),
-        nodes: rooms.cluster.nodes().list(),
+        differences: handles.cluster.digests().differences(),
+        forks: handles.cluster.health().forks(),
+        nodes: handles.cluster.nodes().list(),
     }
 }
 
 /// All topics by name.
-pub fn topics(rooms: &Rooms) -> Vec<TopicView> {
-    rooms.image().topics.values().map(|topic| view(rooms, topic)).collect()
+pub fn topics(handles: &NodeHandles) -> Vec<TopicView> {
+    handles.image().topics.values().map(|topic| view(handles, topic)).collect()
 }
 
-fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
+fn view(handles: &NodeHandles, topic: &Topic) -> TopicView {
     let partition = |(index, partition): (usize, &model::controller::Partition)| {
-        let leader = rooms.leader(partition.group);
+        let leader = handles.leader(partition.group);
         PartitionView {
             partition: index,
             group: partition.group.0,
@@ -152,7 +152,7 @@ fn view(rooms: &Rooms, topic: &Topic) -> TopicView {
     TopicView {
         name: topic.name.to_string(),
         id: topic.id.to_string(),
-        log_kind: rooms.image().kind_of(topic).key(),
+        log_kind: handles.image().kind_of(topic).key(),
         partitions: topic.partitions.iter().enumerate().map(partition).collect(),
     }
 }

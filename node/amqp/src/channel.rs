@@ -92,8 +92,8 @@ impl Drop for Channel {
         }
         // A delivery that has not left the output is requeued without a failure.
         held.retain(|one| self.session.output.buffer.has_sent(one.position));
-        if !self.session.rooms().is_stopping() {
-            acknowledge::lose(self.session.rooms(), &held);
+        if !self.session.handles().is_stopping() {
+            acknowledge::lose(self.session.handles(), &held);
         }
     }
 }
@@ -176,7 +176,7 @@ impl Channel {
     }
 
     async fn live(&mut self) -> Result<Over> {
-        let mut changes = std::pin::pin!(self.session.rooms().access.each_change());
+        let mut changes = std::pin::pin!(self.session.handles().access.each_change());
         loop {
             self.show();
             let prefetch_left = self.unacked.has_room();

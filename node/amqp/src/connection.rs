@@ -95,7 +95,7 @@ pub async fn serve(stream: Stream, registered: RegisteredConnection, shared: Arc
 
 /// Runs the TLS handshake, if there is one. A client without the TLS that is required never gets to send its password.
 async fn open(stream: Stream, shared: &Shared) -> Result<(Stream, Caller), String> {
-    let access = &shared.rooms.access;
+    let access = &shared.handles.access;
     let within = access.open_timeout(HANDSHAKE);
     let opened = timeout(within, access.open(stream, LISTENER)).await.unwrap_or_else(|late| Err(late.into()));
     let (stream, caller) = opened.map_err(|error| error.to_string())?;
@@ -128,7 +128,7 @@ async fn live(
     };
     let Agreed { caller, vhost, channel_max, cancels_notified, blocks_notified, is_library, enforces_frame_max } =
         agreed;
-    let access = &shared.rooms.access;
+    let access = &shared.handles.access;
     let _visit = access.visit(&caller);
     let session =
         Session::new(shared.clone(), output.clone(), caller, vhost, cancels_notified, is_library, enforces_frame_max);
@@ -188,7 +188,7 @@ impl Connection<'_> {
     async fn converse(&mut self, alarm: &Alarm<'_>, stop: &Stop) -> End {
         let closed = self.registered.closed();
         let session = self.session.clone();
-        let access = &session.rooms().access;
+        let access = &session.handles().access;
         let may_stay = || {
             access.admits(&session.caller).map_err(|refusal| refusal.to_string())?;
             session
@@ -241,7 +241,7 @@ impl Connection<'_> {
                 frame = intake.frame(self.input, &self.session) => match frame {
                     Ok(frame) => {
                         alarm.see(&frame, &self.registered);
-                        if frame.kind == Kind::Header && self.session.rooms().disk_quotas().is_any_reached() {
+                        if frame.kind == Kind::Header && self.session.handles().disk_quotas().is_any_reached() {
                             Box::pin(self.wait_for_disk_quota(&frame, &mut intake, alarm)).await;
                         }
                         self.take(frame).await
@@ -261,7 +261,7 @@ impl Connection<'_> {
         let slot = self.channels.get(&header.channel).filter(|slot| !slot.notices_rejections);
         let Some(envelope) = slot.and_then(|slot| slot.assembly.envelope(header)) else { return };
         let session = &self.session;
-        let check = || envelope.check_disk_quotas(&session.rooms().queues, &session.caller, &session.vhost);
+        let check = || envelope.check_disk_quotas(&session.handles().queues, &session.caller, &session.vhost);
         let Err(reached) = check() else { return };
 
         alarm.set_quota(Some(reached), &self.registered);
@@ -347,7 +347,7 @@ impl Connection<'_> {
             Method::Connection(connection::Method::Close(_)) => Err(End::Closed),
             Method::Connection(connection::Method::CloseOk(_)) => Ok(()),
             Method::Connection(connection::Method::UpdateSecret(update)) => {
-                let renewal = login::renew(&self.session.rooms().access, &self.session.caller, &update.new_secret);
+                let renewal = login::renew(&self.session.handles().access, &self.session.caller, &update.new_secret);
                 Box::pin(renewal).await.map_err(|failure| failure.of(id))?;
                 self.session.output.put_method(0, connection::UpdateSecretOk {});
                 Ok(())

@@ -73,7 +73,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             }
             return Err(End::Dropped(error.to_string()));
         }
-        self.output.put_method(0, start(login::mechanisms(&self.shared.rooms.access, self.caller)));
+        self.output.put_method(0, start(login::mechanisms(&self.shared.handles.access, self.caller)));
         let connection::Method::StartOk(start_ok) = self.method().await? else { return Err(out_of_order("start-ok")) };
         let caller = log_in(self.shared, self.caller, &start_ok).await?;
         let capable = |name| is_capable(&start_ok.client_properties, name);
@@ -87,7 +87,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
         let channel_max = self.tune(&tune_ok)?;
         let connection::Method::Open(open) = self.method().await? else { return Err(out_of_order("open")) };
         if !self.has_place {
-            let max = self.shared.rooms.config().limits.connections_max;
+            let max = self.shared.handles.config().limits.connections_max;
             return Err(failure!(
                 NotAllowed,
                 "this node has no place for another connection: its limit of {max} connections is reached"
@@ -96,9 +96,9 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
             .into());
         }
         let vhost = open.virtual_host.to_str().unwrap_or_default().to_owned();
-        let allowed = self.shared.rooms.access.authorize(&caller, Read, Resource::vhost(&vhost));
+        let allowed = self.shared.handles.access.authorize(&caller, Read, Resource::vhost(&vhost));
         allowed.map_err(|forbidden| failure!(NotAllowed, "{forbidden}").of(OPEN))?;
-        if !self.shared.rooms.queues.topology().has_vhost(&vhost) {
+        if !self.shared.handles.queues.topology().has_vhost(&vhost) {
             return Err(failure!(NotAllowed, "vhost {vhost} not found").of(OPEN).into());
         }
         self.registered.set_properties(self_description(&start_ok.client_properties));
@@ -110,7 +110,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
     /// The next frame. On a port that accepts tokens, an oversized frame is a failed login, because only
     /// connection.start-ok can be large.
     async fn frame(&mut self) -> Result<Frame, End> {
-        let access = &self.shared.rooms.access;
+        let access = &self.shared.handles.access;
         match self.input.frame().await {
             Err(input::Error::Wire(wire::amqp::Error::FrameTooLarge { .. }))
                 if access.tokens().has_issuers(self.caller) =>
@@ -167,7 +167,7 @@ impl<R: AsyncRead + Unpin> Handshake<'_, R> {
 
 async fn log_in(shared: &Shared, caller: &Caller, start_ok: &connection::StartOk) -> Result<Caller, End> {
     let mechanism = start_ok.mechanism.escape_ascii().to_string();
-    match Box::pin(login::log_in(&shared.rooms.access, caller, start_ok)).await {
+    match Box::pin(login::log_in(&shared.handles.access, caller, start_ok)).await {
         Ok(principal) => Ok(caller.as_principal(principal)),
         // Clients retry after this code. They take a refusal, or a silent close at this point, for final.
         Err(unsure @ AccessError::Unsure) => Err(failure!(ConnectionForced, "{unsure}").into()),

@@ -1,5 +1,5 @@
-//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`Rooms`]. Owns connections and channels, one
-//! task each. Never names another protocol, never reaches below its rooms.
+//! The AMQP 0-9-1 listener: translates RabbitMQ's protocol into calls on [`AmqpHandles`]. Owns connections and
+//! channels, one task each. Never names another protocol, never reaches below its rooms.
 #![forbid(unsafe_code)]
 
 use std::ops::Deref;
@@ -44,13 +44,13 @@ const ORPHANS_PART: usize = 8;
 
 /// The rooms that AMQP clients may use.
 #[derive(Clone)]
-pub struct Rooms {
+pub struct AmqpHandles {
     pub access: Access,
     pub queues: Queues,
     pub cluster: Cluster,
 }
 
-impl Deref for Rooms {
+impl Deref for AmqpHandles {
     type Target = Base;
 
     fn deref(&self) -> &Base {
@@ -60,41 +60,41 @@ impl Deref for Rooms {
 
 /// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
-    let DoorContext { rooms, budget, listener, stop, .. } = context;
-    let rooms = Rooms { access: rooms.access, queues: rooms.queues, cluster: rooms.cluster };
-    Box::pin(serve(rooms, budget, listener, stop))
+    let DoorContext { handles, budget, listener, stop, .. } = context;
+    let handles = AmqpHandles { access: handles.access, queues: handles.queues, cluster: handles.cluster };
+    Box::pin(serve(handles, budget, listener, stop))
 }
 
 /// Serves AMQP clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(rooms: Rooms, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+pub async fn serve(handles: AmqpHandles, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
     let (low, disks_low) = watch::channel(false);
-    let metrics = rooms.metrics().clone();
+    let metrics = handles.metrics().clone();
     let (left_over, queues) = mpsc::unbounded_channel();
     let connections = AtomicU64::new(0);
-    let orphans = Arc::new(Semaphore::new(rooms.config().limits.request_memory_bytes / ORPHANS_PART));
+    let orphans = Arc::new(Semaphore::new(handles.config().limits.request_memory_bytes / ORPHANS_PART));
     let listening = ClientListener {
         listener,
         label: LISTENER,
-        cluster: rooms.cluster.clone(),
+        cluster: handles.cluster.clone(),
         needs_log: true,
         stop_delay: std::time::Duration::ZERO,
     };
-    let shared = Shared { metrics, rooms, budget, disks_low, connections, left_over, orphans };
+    let shared = Shared { metrics, handles, budget, disks_low, connections, left_over, orphans };
     let shared = Arc::new(shared);
     let connection = |stream, registered| connection::serve(stream, registered, shared.clone(), stop.clone(), true);
     let refusal = |stream, registered| Some(connection::serve(stream, registered, shared.clone(), stop.clone(), false));
     tokio::select! {
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
-        () = watch_disks(&shared.rooms, low) => {}
-        () = clean_up(&shared.rooms, queues) => {}
-        () = shared.rooms.cluster.connections().close_for_deleted_vhosts() => {}
+        () = watch_disks(&shared.handles, low) => {}
+        () = clean_up(&shared.handles, queues) => {}
+        () = shared.handles.cluster.connections().close_for_deleted_vhosts() => {}
     }
 }
 
 /// Publishes whether any node has a disk alarm. Never returns.
-async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
+async fn watch_disks(handles: &AmqpHandles, low: watch::Sender<bool>) {
     loop {
-        let is_low = !rooms.disk_alarms().is_empty();
+        let is_low = !handles.disk_alarms().is_empty();
         low.send_if_modified(|low| std::mem::replace(low, is_low) != is_low);
         tokio::time::sleep(DISK_CHECK).await;
     }
@@ -102,28 +102,28 @@ async fn watch_disks(rooms: &Rooms, low: watch::Sender<bool>) {
 
 /// Deletes exclusive queues whose connections ended while the controller was unreachable. Queues that remain when the
 /// node stops are deleted at its next start.
-async fn clean_up(rooms: &Rooms, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
+async fn clean_up(handles: &AmqpHandles, mut queues: mpsc::UnboundedReceiver<Arc<Queue>>) {
     while let Some(queue) = queues.recv().await {
-        while !Box::pin(delete_orphan(rooms, &queue)).await {
+        while !Box::pin(delete_orphan(handles, &queue)).await {
             tokio::time::sleep(CLEAN_UP_AGAIN).await;
         }
     }
 }
 
 /// Returns whether the exclusive queue is gone.
-async fn delete_orphan(rooms: &Rooms, queue: &Arc<Queue>) -> bool {
+async fn delete_orphan(handles: &AmqpHandles, queue: &Arc<Queue>) -> bool {
     // A deletion identifies a queue by its name and topic. If the topic outlives the queue, the client may have
     // declared a queue with the same identity through another node.
     if !queue.made_topic {
-        if !rooms.check_image_anew().await {
+        if !handles.check_image_anew().await {
             return false;
         }
-        if rooms.image().queue_of_topic(queue.topic).is_none_or(|now| now.spec.exclusive != queue.spec.exclusive) {
+        if handles.image().queue_of_topic(queue.topic).is_none_or(|now| now.spec.exclusive != queue.spec.exclusive) {
             return true;
         }
     }
 
-    let deleted = rooms.queues.deletion().delete_owned(queue).await;
+    let deleted = handles.queues.deletion().delete_owned(queue).await;
     if let Err(error) = &deleted {
         tracing::debug!(queue = queue.name, %error, "cannot delete an orphaned exclusive queue; retrying");
     }
@@ -132,7 +132,7 @@ async fn delete_orphan(rooms: &Rooms, queue: &Arc<Queue>) -> bool {
 
 /// What all connections of a node share.
 struct Shared {
-    rooms: Rooms,
+    handles: AmqpHandles,
     metrics: Arc<Metrics>,
     budget: Budget,
     disks_low: watch::Receiver<bool>,

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::output::Output;
-use super::{Rooms, Shared};
+use super::{AmqpHandles, Shared};
 
 /// How long closing waits for each exclusive queue's deletion, which then continues in the background.
 const QUEUES_GONE: Duration = Duration::from_secs(5);
@@ -51,8 +51,8 @@ impl Session {
         is_library: bool,
         enforces_frame_max: bool,
     ) -> Self {
-        let owner = shared.rooms.queues.topology().owner(shared.next_connection());
-        let throttle = shared.rooms.access.throttle_of(&caller);
+        let owner = shared.handles.queues.topology().owner(shared.next_connection());
+        let throttle = shared.handles.access.throttle_of(&caller);
         Self {
             shared,
             output,
@@ -69,8 +69,8 @@ impl Session {
         }
     }
 
-    pub fn rooms(&self) -> &Rooms {
-        &self.shared.rooms
+    pub fn handles(&self) -> &AmqpHandles {
+        &self.shared.handles
     }
 
     /// The limit for the properties of a message of `batch`.
@@ -83,12 +83,12 @@ impl Session {
     }
 
     pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, Forbidden> {
-        self.rooms().access.authorize(&self.caller, action, guarded)
+        self.handles().access.authorize(&self.caller, action, guarded)
     }
 
     /// Records in the audit log that the client has deleted something.
     pub fn note_deletion(&self, deleted: Resource<'_>) {
-        self.rooms().access.note_change(&self.caller, format_args!("delete {deleted}"));
+        self.handles().access.note_change(&self.caller, format_args!("delete {deleted}"));
     }
 
     /// This queue ends with the connection.
@@ -100,7 +100,7 @@ impl Session {
         let mut taken = self.taken_for_queues.lock();
         // Deleted streams are dropped whenever the set has doubled, which bounds it.
         if taken.insert(stream.topic) && taken.len().is_power_of_two() {
-            let image = self.rooms().image();
+            let image = self.handles().image();
             taken.retain(|topic| image.topic_by_id(*topic).is_some());
         }
     }
@@ -120,7 +120,7 @@ impl Session {
     pub async fn end(&self) {
         let queues: Vec<_> = self.exclusive.lock().values().cloned().collect();
         for queue in queues {
-            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.rooms().queues.deletion().delete_owned(&queue)).await {
+            if let Ok(Ok(())) = timeout(QUEUES_GONE, self.handles().queues.deletion().delete_owned(&queue)).await {
                 self.exclusive.lock().remove(&queue.topic);
             }
         }

@@ -246,7 +246,7 @@ async fn serve(
     };
     watchdog.observe(node.storage_stats());
     // The node holds the folder's lock, so the file is no other process's.
-    if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.rooms().access.node_token()) {
+    if let Err(error) = credentials::write_token(&data, node.addresses().admin, node.handles().access.node_token()) {
         tracing::warn!(%error, "cannot write admin.token, so commands cannot authenticate with this node's token");
     }
 

@@ -72,7 +72,7 @@ impl Action {
         let is_filled = self.fields.is_empty() || matches!(request.text("step"), "plan" | "do");
         let step = if is_filled { Some((self.run)(request).await) } else { None };
         if let Some(Ok(Step::Done(done, _))) = &step {
-            request.rooms.access.note_change(&request.caller, format!("{}: {done}", self.name));
+            request.handles.access.note_change(&request.caller, format!("{}: {done}", self.name));
         }
         let trigger = if matches!(step, Some(Ok(Step::Progress(_)))) { "load" } else { "submit" };
         let status = if let Some(Err(failure)) = &step { failure.status } else { StatusCode::OK };

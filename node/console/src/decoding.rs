@@ -89,7 +89,7 @@ impl RecordDecoder {
     /// Returns the text of a notice if the schema topic cannot be read.
     async fn load_schema(&mut self, request: &Request, id: u32) -> Option<String> {
         let Some(topic) = readable(request, SCHEMAS_TOPIC) else {
-            let exists = request.rooms.image().topic(SCHEMAS_TOPIC).is_some();
+            let exists = request.handles.image().topic(SCHEMAS_TOPIC).is_some();
             return exists.then(|| format!("you do not have permission to read topic {SCHEMAS_TOPIC}"));
         };
         let values = match self.read_schema(request, &topic, id).await {
@@ -117,10 +117,10 @@ impl RecordDecoder {
         id: u32,
     ) -> Result<Vec<Vec<u8>>, SearchError> {
         if !self.has_updated_index {
-            request.schemas.update(&request.rooms.log, topic).await?;
+            request.schemas.update(&request.handles.log, topic).await?;
             self.has_updated_index = true;
         }
-        request.schemas.read(&request.rooms.log, topic, id).await
+        request.schemas.read(&request.handles.log, topic, id).await
     }
 
     /// Returns `None` if the record is text, or its leader does not supply the bytes.
@@ -131,7 +131,7 @@ impl RecordDecoder {
         view: &RecordView,
     ) -> Option<DecodedRecord> {
         let (partition, offset) = binary_position(view.partition, view)?;
-        let raw = read_raw(&request.rooms.log, topic, partition as usize, offset, 1).await.ok()?.records.pop()?;
+        let raw = read_raw(&request.handles.log, topic, partition as usize, offset, 1).await.ok()?.records.pop()?;
         if raw.offset() != offset {
             return None;
         }
@@ -150,7 +150,7 @@ impl RecordDecoder {
             let Some((partition, first)) = wanted.pop_first() else { break };
             let last = wanted.range(..(partition, first + NEARBY_OFFSETS)).next_back().map_or(first, |near| near.1);
             let count = (last - first + 1) as usize;
-            let read = Box::pin(read_raw(&request.rooms.log, &topic, partition as usize, first, count));
+            let read = Box::pin(read_raw(&request.handles.log, &topic, partition as usize, first, count));
             let Ok(scanned) = read.await else {
                 wanted.retain(|other| other.0 != partition);
                 continue;
@@ -188,6 +188,6 @@ pub fn binary_position(partition: i32, view: &RecordView) -> Option<(i32, i64)> 
 
 /// The viewer did not ask for this read, so a denial is not recorded.
 fn readable(request: &Request, topic: &str) -> Option<Permit<Read, Arc<Topic>>> {
-    let topic = request.rooms.image().topic(topic)?.clone();
-    request.rooms.access.authorize_quietly(&request.caller, Read, topic)
+    let topic = request.handles.image().topic(topic)?.clone();
+    request.handles.access.authorize_quietly(&request.caller, Read, topic)
 }

@@ -161,7 +161,7 @@ impl Page {
         let current = if matches!(self.section, "groups" | "cursors") { "consumers" } else { self.section };
         html! {
             nav aria-label="Sections" {
-                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.rooms.node_id()) } }
+                p.brand { img src="icon.svg" alt=""; b { "Flotilla" } small { "node " (request.handles.node_id()) } }
                 form role="search" action="search" {
                     input type="search" name="find" value=(request.text("find")) placeholder="Search names"
                         aria-label="Search all names";
@@ -183,12 +183,12 @@ impl Page {
 }
 
 fn who(request: &Request) -> Markup {
-    let access = &request.rooms.access;
+    let access = &request.handles.access;
     let principal = &request.caller.principal;
     html! {
         @if principal.lacks_login() {
             "Authentication is not required: anyone who can reach this port has the same access as you."
-            @if !request.rooms.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
+            @if !request.handles.image().security().users.is_empty() { " " a href="../?login" { "Log in" } }
         } @else {
             "Logged in as " b { (principal.name()) } "."
             @if access.tokens().time_left(&request.caller).is_none() {
@@ -203,11 +203,11 @@ fn who(request: &Request) -> Markup {
 /// Names the nodes that are missing. The notice about this node is sent ahead, and the browser shows it when requests
 /// fail.
 pub fn status(request: &Request) -> Markup {
-    let image = request.rooms.image();
-    let me = request.rooms.node_id();
+    let image = request.handles.image();
+    let me = request.handles.node_id();
     let scheme = if request.caller.is_encrypted() { "https" } else { "http" };
     let others = html! {
-        @for node in image.nodes.keys().filter(|node| **node != me && request.rooms.is_alive(**node)) {
+        @for node in image.nodes.keys().filter(|node| **node != me && request.handles.is_alive(**node)) {
             @if let Some(address) = request.address(*node, ListenerKind::Admin) {
                 " " a href={ (scheme) "://" (address) "/" } { "Open node " (node) }
             }
@@ -217,7 +217,7 @@ pub fn status(request: &Request) -> Markup {
         p.notice.bad.ended { b { "Your session has ended." } " Reload the page to log in again." }
         p.notice.bad.lost { b { "Node " (me) " is not responding." } " This page is out of date." (others) }
         @for node in image.nodes.keys().copied() {
-            @if !request.rooms.is_alive(node) {
+            @if !request.handles.is_alive(node) {
                 p.notice.bad { b { "Node " (node) " is unreachable." } " Its statistics are not included." (others) }
             }
         }

@@ -29,7 +29,7 @@ use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use node_cluster::access::{AccessError, RequiredAccess};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use failure::Failure;
 use frame::Page;
@@ -47,14 +47,14 @@ const HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 /// One handler serves all pages, since each further one adds a copy of axum's generic code to the binary.
-pub fn routes() -> Router<Rooms> {
+pub fn routes() -> Router<NodeHandles> {
     let schemas = Arc::new(SchemaFinder::default());
-    let handler = move |State(rooms): State<Rooms>, http: extract::Request| serve(rooms, schemas, http);
+    let handler = move |State(handles): State<NodeHandles>, http: extract::Request| serve(handles, schemas, http);
     Router::new().route("/", get(handler.clone())).route("/console/{page}", get(handler.clone()).post(handler))
 }
 
-async fn serve(rooms: Rooms, schemas: Arc<SchemaFinder>, http: extract::Request) -> Response {
-    let mut response = match Request::read(rooms, schemas, http, need_of).await {
+async fn serve(handles: NodeHandles, schemas: Arc<SchemaFinder>, http: extract::Request) -> Response {
+    let mut response = match Request::read(handles, schemas, http, need_of).await {
         Ok(request) => respond(request).await,
         Err(failure) => failure.into_response(),
     };

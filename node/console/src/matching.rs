@@ -30,7 +30,7 @@ pub async fn find(
     search: &mut Search,
     count: usize,
 ) -> Result<Matches> {
-    let log = &request.rooms.log;
+    let log = &request.handles.log;
     let mut found = Matches::default();
     if search.filter().key.is_empty() && search.filter().value.is_empty() {
         found.records = log.search(search, count).await?;

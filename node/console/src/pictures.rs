@@ -16,8 +16,8 @@ pub const STATES: [&str; 5] = ["ready", "unacknowledged", "delayed", "dead", "se
 /// Two charts, which console.js draws: the backlog, under the title `waiting`, and the rates.
 pub async fn history(request: &Request, subject: ChartTarget, waiting: &str) -> Markup {
     let span = if request.text("span") == "day" { Span::Day } else { Span::Hour };
-    let series = request.rooms.monitor.history(subject, span).await;
-    let is_last_partial = series.is_partial && request.rooms.monitor.lacks_leader();
+    let series = request.handles.monitor.history(subject, span).await;
+    let is_last_partial = series.is_partial && request.handles.monitor.lacks_leader();
     let step = span.step_ms() / 1_000;
     let line = |colour: usize, label: &str, figure: fn(&Point) -> f32| {
         let values: Vec<_> = series.points.iter().map(|point| format!("{:.1}", figure(point))).collect();
@@ -92,7 +92,7 @@ fn column(counts: StateCounts) -> Markup {
 /// A tree for each source exchange: its keys lead to queues and exchanges. A plan shows no links to unbind, and nor
 /// does a stream's subject, which only NATS' clients change.
 pub fn bindings(request: &Request, vhost: &str, bindings: &[&Binding], can_unbind: bool) -> Markup {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let node = |kind: &str, name: &str| {
         html! { a class={ "vertex " (kind) } href=(url(kind, &[("vhost", vhost), (kind, name)])) { (spaced(&name)) } }
     };

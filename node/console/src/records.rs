@@ -24,9 +24,9 @@ pub struct Entries {
 impl Entries {
     /// `None` for another kind of log, and for a caller that may not read the entries.
     pub fn of(request: &Request, topic: &Topic) -> Option<Self> {
-        let queue = request.rooms.image().queue_of_topic(topic.id)?.clone();
+        let queue = request.handles.image().queue_of_topic(topic.id)?.clone();
         let form = EntryForm::of(queue.kind())?;
-        let stream = request.rooms.queues.inspection().readable_stream(&request.caller, &queue)?;
+        let stream = request.handles.queues.inspection().readable_stream(&request.caller, &queue)?;
         Some(Self { form, stream, topic: topic.name.clone() })
     }
 
@@ -91,7 +91,7 @@ pub async fn rows(
         return Ok(records.iter().map(|record| row(&topic.name, record, &previews)).collect());
     };
     let offsets: Vec<i64> = records.iter().map(|record| record.view.offset).collect();
-    let found = request.rooms.queues.inspection().entries_at(&entries.stream, offsets).await?;
+    let found = request.handles.queues.inspection().entries_at(&entries.stream, offsets).await?;
     Ok(records.iter().filter_map(|record| found.get(&record.view.offset)).map(|entry| entries.row(entry)).collect())
 }
 

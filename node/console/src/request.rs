@@ -17,7 +17,7 @@ use node_cluster::log::Tail;
 use node_cluster::{ClientReport, ClientScope, ClusterAdmin, ListenerKind, NodeReport};
 use node_delivery::{CursorAddress, NamedCursor};
 use node_groups::ConsumerGroup;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use super::failure::{Failure, Result};
 use super::schemas::SchemaFinder;
@@ -33,7 +33,7 @@ pub const POSITIONS: &str =
 type Parameters = BTreeMap<String, String>;
 
 pub struct Request {
-    pub rooms: Rooms,
+    pub handles: NodeHandles,
     pub schemas: Arc<SchemaFinder>,
     pub caller: Caller,
     /// The last segment of the path; empty for the overview.
@@ -47,7 +47,7 @@ pub struct Request {
 impl Request {
     /// Every request passes here. A caller that lacks the page's role is refused before its body is read.
     pub async fn read(
-        rooms: Rooms,
+        handles: NodeHandles,
         schemas: Arc<SchemaFinder>,
         http: extract::Request,
         need_of: fn(&str) -> Option<RequiredAccess>,
@@ -61,10 +61,10 @@ impl Request {
         let Query(query) = Query::try_from_uri(http.uri()).map_err(Failure::invalid)?;
         let caller = http.extensions().get::<Caller>().cloned().ok_or(AccessError::Unsure)?;
         if let Some(need) = need_of(&page) {
-            rooms.access.require(&caller, need).await?;
+            handles.access.require(&caller, need).await?;
         }
         let mut request =
-            Self { rooms, schemas, caller, page, query, form: Parameters::new(), headers: http.headers().clone() };
+            Self { handles, schemas, caller, page, query, form: Parameters::new(), headers: http.headers().clone() };
         if http.method() == Method::POST {
             // Another site's page cannot make a browser send this header.
             if request.header("hx-request").is_empty() {
@@ -79,11 +79,11 @@ impl Request {
 
     /// An action asks before its plan, so that nobody confirms in vain.
     pub fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>> {
-        Ok(self.rooms.access.authorize(&self.caller, action, guarded)?)
+        Ok(self.handles.access.authorize(&self.caller, action, guarded)?)
     }
 
     pub fn operating(&self) -> Result<ClusterAdmin> {
-        Ok(self.rooms.cluster.operated_by(&self.caller)?)
+        Ok(self.handles.cluster.operated_by(&self.caller)?)
     }
 
     /// Whether the user has confirmed an action's plan. A link cannot do that.
@@ -117,7 +117,7 @@ impl Request {
     }
 
     pub fn position(&self, name: &str) -> Result<Whence> {
-        Whence::parse(self.required(name)?, self.rooms.clock().wall_ms()).map_err(Failure::invalid)
+        Whence::parse(self.required(name)?, self.handles.clock().wall_ms()).map_err(Failure::invalid)
     }
 
     /// Lines of the form `name=value`.
@@ -147,13 +147,13 @@ impl Request {
 
     /// Host and port of a node's listener, for the browser's machine.
     pub fn address(&self, node: NodeId, kind: ListenerKind) -> Option<String> {
-        let (host, port) = self.rooms.cluster.nodes().address(node, kind, HERE)?;
+        let (host, port) = self.handles.cluster.nodes().address(node, kind, HERE)?;
         Some(self.for_browser(&host, port))
     }
 
     /// The names and addresses of a node's extra Kafka listeners.
     pub fn extra_addresses(&self, node: NodeId) -> Vec<(String, String)> {
-        let found = self.rooms.cluster.nodes().extra_addresses(node, HERE).into_iter();
+        let found = self.handles.cluster.nodes().extra_addresses(node, HERE).into_iter();
         found.map(|(name, (host, port))| (name, self.for_browser(&host, port))).collect()
     }
 
@@ -176,19 +176,19 @@ impl Request {
 
     pub fn node(&self) -> Result<NodeReport> {
         let id = self.number("node")?.map(NodeId);
-        let found = self.rooms.cluster.nodes().list().into_iter().find(|node| Some(node.id) == id);
+        let found = self.handles.cluster.nodes().list().into_iter().find(|node| Some(node.id) == id);
         found.ok_or_else(|| Failure::missing("node", self.text("node")))
     }
 
     pub async fn connection(&self) -> Result<ClientReport> {
         let name = self.text("connection");
-        let all = self.rooms.cluster.connections().gather_clients(ClientScope::All).await;
+        let all = self.handles.cluster.connections().gather_clients(ClientScope::All).await;
         let found = all.rows.into_iter().find(|client| client.connection.name == name);
         found.ok_or_else(|| Failure::missing("connection", name))
     }
 
     pub fn topic(&self) -> Result<Arc<Topic>> {
-        self.rooms
+        self.handles
             .image()
             .topic(self.text("topic"))
             .cloned()
@@ -209,7 +209,7 @@ impl Request {
     }
 
     pub fn queue_named(&self, name: &str) -> Result<Arc<Queue>> {
-        self.rooms.queues.topology().queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
+        self.handles.queues.topology().queue(self.vhost(), name).ok_or_else(|| Failure::missing("queue", name))
     }
 
     pub fn cursor<A: Action>(&self, action: A) -> Result<Permit<A, NamedCursor>> {
@@ -219,11 +219,11 @@ impl Request {
             partition: self.number("partition")?,
             name: self.text("cursor"),
         };
-        Ok(self.rooms.queues.delivery().administration().cursor_for(&self.caller, action, address)?)
+        Ok(self.handles.queues.delivery().administration().cursor_for(&self.caller, action, address)?)
     }
 
     pub async fn group(&self) -> Result<ConsumerGroup> {
         let id = self.text("group");
-        self.rooms.groups.consumer_group(id).await?.ok_or_else(|| Failure::missing("group", id))
+        self.handles.groups.consumer_group(id).await?.ok_or_else(|| Failure::missing("group", id))
     }
 }

@@ -111,7 +111,7 @@ pub fn argument(owner: ArgumentsOf, name: &str, value: &Scalar) -> String {
 
 /// The configs that have an effect, and those that `topic` sets.
 pub fn topic_configs(request: &Request, topic: Option<&Topic>) -> Vec<Offer> {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let mut offers = Vec::new();
     for key in TOPIC_KEYS {
         let value = topic.and_then(|topic| topic.configs.get(key.name));
@@ -127,7 +127,7 @@ pub fn topic_configs(request: &Request, topic: Option<&Topic>) -> Vec<Offer> {
 /// The one setting that the request names, of the cluster or of a node.
 pub fn cluster_config(request: &Request) -> Vec<Offer> {
     let name = request.text("config");
-    let Some(setting) = request.rooms.cluster.settings().list().into_iter().find(|it| it.key == name) else {
+    let Some(setting) = request.handles.cluster.settings().list().into_iter().find(|it| it.key == name) else {
         return Vec::new();
     };
     let key = config::broker_key(config::kept_name(name)).unwrap_or(&config::UNKNOWN_BROKER_KEY);

@@ -36,11 +36,11 @@ pub fn events(request: Request) -> Response {
 impl Events {
     async fn next(mut self) -> Option<(Result<Event, Infallible>, Self)> {
         sleep(INTERVAL).await;
-        if Instant::now() >= self.until || self.request.rooms.is_stopping() {
+        if Instant::now() >= self.until || self.request.handles.is_stopping() {
             return None;
         }
 
-        let found = self.request.rooms.log.newest(&mut self.tail).await;
+        let found = self.request.handles.log.newest(&mut self.tail).await;
         // The browser reconnects, and is told why the stream has ended.
         let topic = self.request.readable_topic().ok()?;
         self.decoder.refresh(&self.request);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use node_base::config::load::{Loaded, Source, Sources, load};
 use node_base::config::settings::Settings;
 use node_base::seams::{Rocks, Seams, TunedRocks};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use wire::amqp::ShortStr;
 
 use crate::dialer::Dialer;
@@ -125,9 +125,9 @@ fn check_membership(loaded: &Loaded) -> Result<()> {
     Err(Error::Invalid(why.to_owned()))
 }
 
-fn refuse_member_without_listeners(rooms: &Rooms) -> Result<()> {
-    let has_others = || rooms.image().nodes.len() > 1 || rooms.cluster.health().missing_majority().is_some();
-    if rooms.config().listeners.peer.bind == NOWHERE && has_others() {
+fn refuse_member_without_listeners(handles: &NodeHandles) -> Result<()> {
+    let has_others = || handles.image().nodes.len() > 1 || handles.cluster.health().missing_majority().is_some();
+    if handles.config().listeners.peer.bind == NOWHERE && has_others() {
         let why = "the data directory belongs to a cluster of several nodes: use `connect`, or pass the node's \
                    listener settings to `open_with`";
         return Err(Error::Folder(why.to_owned()));

@@ -9,7 +9,7 @@ use node_base::config::settings::Settings;
 use node_base::seams::Seams;
 use node_server::{Addresses, Node};
 use node_services::Doors;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -33,7 +33,7 @@ pub struct Plan {
     pub settings: Settings,
     pub seams: Seams,
     /// Called until the node is ready. An error ends the start.
-    pub check: fn(&Rooms) -> Result<()>,
+    pub check: fn(&NodeHandles) -> Result<()>,
     /// Called on the node's thread after its end, if it had opened its store.
     pub wait_closed: fn(&std::path::Path),
     /// Settings of the cluster, made once the node is ready.
@@ -125,10 +125,10 @@ async fn serve(
     ready: oneshot::Sender<Started>,
     mut stop: watch::Receiver<bool>,
 ) -> Result<()> {
-    let rooms = node.rooms().clone();
+    let handles = node.handles().clone();
     let addresses = node.addresses();
     let starting = async {
-        become_ready(&rooms, plan).await?;
+        become_ready(&handles, plan).await?;
         let _the_caller_has_gone = ready.send(Started { addresses, runtime: Handle::current() });
         std::future::pending().await
     };
@@ -146,11 +146,11 @@ async fn serve(
     ended
 }
 
-async fn become_ready(rooms: &Rooms, plan: &Plan) -> Result<()> {
+async fn become_ready(handles: &NodeHandles, plan: &Plan) -> Result<()> {
     let began = Instant::now();
     loop {
-        let readiness = rooms.cluster.health().readiness();
-        (plan.check)(rooms)?;
+        let readiness = handles.cluster.health().readiness();
+        (plan.check)(handles)?;
         if readiness.ready {
             break;
         }
@@ -159,12 +159,12 @@ async fn become_ready(rooms: &Rooms, plan: &Plan) -> Result<()> {
         }
         sleep(READY_POLL).await;
     }
-    rooms.cluster.metadata().await_level().await;
+    handles.cluster.metadata().await_level().await;
 
     if !plan.cluster_settings.is_empty() {
         let set = plan.cluster_settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let change = node_cluster::SettingsChange { set, ..Default::default() };
-        let changed = rooms.cluster.settings().change(&node_cluster::access::Caller::owner(), change).await;
+        let changed = handles.cluster.settings().change(&node_cluster::access::Caller::owner(), change).await;
         changed.map_err(|error| Error::Failed(error.to_string()))?;
     }
     Ok(())

@@ -119,7 +119,7 @@ fn partition_of<A: Action>(
     name: &Str,
     index: i32,
 ) -> Result<Permit<A, PartitionRef>, ErrorCode> {
-    partition(&topic(call, action, &call.rooms().image(), name, Uuid::ZERO)?, index)
+    partition(&topic(call, action, &call.handles().image(), name, Uuid::ZERO)?, index)
 }
 
 /// A topic id as the wire wants it.

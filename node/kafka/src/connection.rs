@@ -133,11 +133,11 @@ async fn converse(
     client: &Arc<Client>,
     stop: &Stop,
 ) -> Result<(), Error> {
-    let access = &shared.rooms.access;
+    let access = &shared.handles.access;
     let mut stopped = std::pin::pin!(async {
         stop.stopped().await;
         let _or_silent = timeout(FIRST_REQUEST, client.answered.wait()).await;
-        shared.rooms.has_successor() && client.polls.outwait().await
+        shared.handles.has_successor() && client.polls.outwait().await
     });
     let open_timeout = if access.switches().requires_login() { access.open_timeout(login::WITHIN) } else { IDLE };
     let (stream, mut caller) = tokio::select! {
@@ -240,7 +240,7 @@ async fn read_requests(
             && let Ok(_blocked) = shared.blocked_bytes.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX))
         {
             drop(held.take());
-            throttle::wait_for_disk_quota(&shared.rooms, topic).await?;
+            throttle::wait_for_disk_quota(&shared.handles, topic).await?;
             held = Some(allowance.frame(bytes - LENGTH_BYTES).await);
             read_at = Instant::now();
             blocking_topic = None;
@@ -252,7 +252,7 @@ async fn read_requests(
         }
         // A request that has found no memory to wait in is stored beyond the quota, and the next one stays unread.
         if let Some(topic) = blocking_topic {
-            throttle::wait_for_disk_quota(&shared.rooms, topic).await?;
+            throttle::wait_for_disk_quota(&shared.handles, topic).await?;
         }
     }
 }

@@ -51,7 +51,7 @@ const AUDITED_MAX: usize = 20;
 
 /// The rooms that Kafka clients may use.
 #[derive(Clone)]
-pub struct Rooms {
+pub struct KafkaHandles {
     pub access: Access,
     pub log: Log,
     pub groups: Groups,
@@ -59,7 +59,7 @@ pub struct Rooms {
     pub cluster: Cluster,
 }
 
-impl Deref for Rooms {
+impl Deref for KafkaHandles {
     type Target = Base;
 
     fn deref(&self) -> &Base {
@@ -69,20 +69,20 @@ impl Deref for Rooms {
 
 /// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
-    let DoorContext { rooms, extras, budget, listener, stop } = context;
-    let (groups, shares) = (rooms.groups, rooms.shares);
-    let rooms = Rooms { access: rooms.access, log: rooms.log, groups, shares, cluster: rooms.cluster };
-    Box::pin(serve(rooms, extras, budget, listener, stop))
+    let DoorContext { handles, extras, budget, listener, stop } = context;
+    let (groups, shares) = (handles.groups, handles.shares);
+    let handles = KafkaHandles { access: handles.access, log: handles.log, groups, shares, cluster: handles.cluster };
+    Box::pin(serve(handles, extras, budget, listener, stop))
 }
 
 /// Serves Kafka clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(rooms: Rooms, extras: Extras, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
-    let shared = Arc::new(Shared::new(rooms.clone(), &extras, budget));
+pub async fn serve(handles: KafkaHandles, extras: Extras, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+    let shared = Arc::new(Shared::new(handles.clone(), &extras, budget));
     let stop_delay = polls::WAIT_MAX;
-    let listening = ClientListener { listener, label: LISTENER, cluster: rooms.cluster, needs_log: true, stop_delay };
+    let listening = ClientListener { listener, label: LISTENER, cluster: handles.cluster, needs_log: true, stop_delay };
     let connection = |mut stream: Stream, registered: RegisteredConnection| {
         let _dropped_by_the_listener = registered.outage().note_log_use();
-        let client = Client::new(&shared.rooms, &mut stream, &registered);
+        let client = Client::new(&shared.handles, &mut stream, &registered);
         connection::serve(stream, registered, shared.clone(), Arc::new(client), stop.clone())
     };
     listening.serve(stop.clone(), connection).await;
@@ -90,7 +90,7 @@ pub async fn serve(rooms: Rooms, extras: Extras, budget: Budget, listener: Box<d
 
 /// What all connections of a node share.
 struct Shared {
-    rooms: Rooms,
+    handles: KafkaHandles,
     metrics: Arc<Metrics>,
     limits: Limits,
     budget: Budget,
@@ -102,15 +102,15 @@ struct Shared {
 }
 
 impl Shared {
-    fn new(rooms: Rooms, extras: &Extras, budget: Budget) -> Self {
-        let limits = rooms.config().limits.clone();
-        let metrics = rooms.metrics().clone();
+    fn new(handles: KafkaHandles, extras: &Extras, budget: Budget) -> Self {
+        let limits = handles.config().limits.clone();
+        let metrics = handles.metrics().clone();
         let bounds = Bounds { sessions: limits.fetch_sessions_max, partitions: limits.fetch_session_partitions_max };
         let sessions = Sessions::new(bounds, metrics.sessions.clone());
         let blocked_bytes = Semaphore::new(throttle::BLOCKED_BYTES_MAX);
         Self {
             metrics,
-            rooms,
+            handles,
             limits,
             budget,
             blocked_bytes,
@@ -148,7 +148,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(rooms: &Rooms, stream: &mut Stream, registered: &RegisteredConnection) -> Self {
+    fn new(handles: &KafkaHandles, stream: &mut Stream, registered: &RegisteredConnection) -> Self {
         let via = stream.local_addr();
         let peer = stream.peer_addr();
         Self {
@@ -156,7 +156,7 @@ impl Client {
             via,
             extra_listener: stream.extra_listener(),
             peer,
-            topics: rooms.cluster.topics().auto_create_meter(),
+            topics: handles.cluster.topics().auto_create_meter(),
             throttle: registered.throttle().clone(),
             answered: stream.reset_until(),
             closed: SetOnce::new(),
@@ -183,13 +183,13 @@ struct Call {
 }
 
 impl Call {
-    fn rooms(&self) -> &Rooms {
-        &self.shared.rooms
+    fn handles(&self) -> &KafkaHandles {
+        &self.shared.handles
     }
 
     /// The code alone names nothing that the client may not know.
     fn authorize<A: Action, T: Guarded>(&self, action: A, guarded: T) -> Result<Permit<A, T>, ErrorCode> {
-        self.rooms()
+        self.handles()
             .access
             .authorize(&self.caller, action, guarded)
             .map_err(|forbidden| errors::forbidden_code(&forbidden))
@@ -202,12 +202,12 @@ impl Call {
         if things.len() > AUDITED_MAX {
             named.push(format!("{} more", things.len() - AUDITED_MAX));
         }
-        self.rooms().access.note_change(&self.caller, format_args!("{}: {}", self.api.name(), named.join(", ")));
+        self.handles().access.note_change(&self.caller, format_args!("{}: {}", self.api.name(), named.join(", ")));
     }
 
     /// Whether a list shows the client something.
     fn may_describe(&self, resource: Resource<'_>) -> bool {
-        self.rooms().access.may(&self.caller, Operation::Describe, &resource)
+        self.handles().access.may(&self.caller, Operation::Describe, &resource)
     }
 
     /// What the client may do to a topic, a group or the cluster, as a bit for each operation (KIP-430).
@@ -218,7 +218,7 @@ impl Call {
             Kind::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             _ => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
         };
-        let allowed = all.iter().filter(|operation| self.rooms().access.may(&self.caller, **operation, &resource));
+        let allowed = all.iter().filter(|operation| self.handles().access.may(&self.caller, **operation, &resource));
         allowed.filter_map(|operation| operation.kafka()).map(|code| 1 << code).sum()
     }
 
@@ -233,18 +233,18 @@ impl Call {
 
     /// The host, port and rack of a node, as advertised to this client. `None` if the node lacks the client's listener.
     fn endpoint(&self, node: NodeId) -> Option<(String, u16, Option<String>)> {
-        let cluster = &self.rooms().cluster;
+        let cluster = &self.handles().cluster;
         let (host, port) = match &self.client.extra_listener {
             Some(extra) => cluster.nodes().listener_address(node, &extra.registered_name(), self.client.via)?,
             None => cluster.nodes().address(node, ListenerKind::Kafka, self.client.via)?,
         };
-        let rack = self.rooms().image().nodes.get(&node).and_then(|node| node.rack.clone());
+        let rack = self.handles().image().nodes.get(&node).and_then(|node| node.rack.clone());
         Some((host, port, rack))
     }
 
     /// The node for admin requests: the controller's leader if the client can reach it, else this node.
     fn controller(&self) -> NodeId {
-        let reachable = self.rooms().controller().filter(|node| self.endpoint(*node).is_some());
-        reachable.unwrap_or(self.rooms().node_id())
+        let reachable = self.handles().controller().filter(|node| self.endpoint(*node).is_some());
+        reachable.unwrap_or(self.handles().node_id())
     }
 }

@@ -108,7 +108,7 @@ impl Login {
     }
 
     fn access(&self) -> &Access {
-        &self.shared.rooms.access
+        &self.shared.handles.access
     }
 
     /// Why the connection ends, once a login has failed.

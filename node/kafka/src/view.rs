@@ -43,14 +43,14 @@ pub(super) struct PartitionView {
 /// Whether a node is left out of the brokers. A node that is only silent stays for some seconds, since clients drop
 /// their connection to a broker that leaves, and a consumer of librdkafka may then wait for its metadata for ever.
 pub(super) fn is_fenced(call: &Call, node: NodeId) -> bool {
-    !call.rooms().is_alive_or_paused(node) || is_withdrawn(call.rooms(), node)
+    !call.handles().is_alive_or_paused(node) || is_withdrawn(call.handles(), node)
 }
 
 /// The view of this moment.
 pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
-    let rooms = call.rooms();
-    let image = rooms.image();
-    let serves = |node: &NodeId| rooms.is_presumed_alive(*node) && !is_withdrawn(rooms, *node);
+    let handles = call.handles();
+    let image = handles.image();
+    let serves = |node: &NodeId| handles.is_presumed_alive(*node) && !is_withdrawn(handles, *node);
     let alive = image.nodes.keys().copied().filter(serves).collect();
     let mut unreachable = BTreeSet::new();
     if let Some(extra) = &call.client.extra_listener {
@@ -58,13 +58,13 @@ pub(super) fn now(call: &Call) -> View<impl Fn(GroupId) -> Leader + use<>> {
         unreachable.extend(image.nodes.values().filter(|node| !node.listeners.contains_key(&name)).map(|node| node.id));
     }
 
-    let lag = rooms.clone();
-    let rooms = rooms.clone();
+    let lag = handles.clone();
+    let handles = handles.clone();
     View {
         image,
         alive,
         unreachable,
-        leader: move |group| rooms.leader_or_former(group),
+        leader: move |group| handles.leader_or_former(group),
         behind: Box::new(move |group| lag.cluster.replicas().behind(group)),
     }
 }

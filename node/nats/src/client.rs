@@ -79,7 +79,7 @@ impl Client {
     }
 
     pub fn subjects(&self) -> &Subjects {
-        &self.shared.rooms.subjects
+        &self.shared.handles.subjects
     }
 
     pub fn delivery(&self) -> &Delivery {

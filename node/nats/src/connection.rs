@@ -163,7 +163,7 @@ async fn shut_out(client: &Client) -> &'static str {
 /// stay, as at the other doors: the node is ready, so a load balancer would bring them back again and again.
 async fn inform(client: &Client, greeting: Greeting, mut told: String, answered: tokio::sync::oneshot::Receiver<()>) {
     let mut situation = client.shared.situation.subscribe();
-    let is_leaving = || Situation::of(&client.shared.rooms.cluster).is_leaving;
+    let is_leaving = || Situation::of(&client.shared.handles.cluster).is_leaving;
     let mut predates_drain = !is_leaving();
     let may_be_back = !predates_drain && client.shared.moved_at.lock().is_some_and(|at| at.elapsed() < RETURN_WITHIN);
 

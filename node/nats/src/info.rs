@@ -42,13 +42,13 @@ impl Situation {
 pub async fn follow(shared: &Shared) {
     loop {
         sleep(CHECK).await;
-        let now = Situation::of(&shared.rooms.cluster);
+        let now = Situation::of(&shared.handles.cluster);
         shared.situation.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
     }
 }
 
 pub fn has_logins(shared: &Shared) -> bool {
-    shared.rooms.cluster.access().switches().requires_login() || !shared.image().security().users.is_empty()
+    shared.handles.cluster.access().switches().requires_login() || !shared.image().security().users.is_empty()
 }
 
 /// What INFO says of one connection.
@@ -64,14 +64,14 @@ impl Greeting {
     /// The text that a client signs with its NKey. The node token is a random secret of this process, which never
     /// repeats a connection id. The nonce is therefore unpredictable and unique, and constant for a connection.
     pub fn nonce(&self, shared: &Shared) -> String {
-        let key = shared.rooms.cluster.access().node_token().bytes();
+        let key = shared.handles.cluster.access().node_token().bytes();
         let digest = Hash::Sha256.hmac(key, format!("NATS nonce {}", self.id).as_bytes());
         URL_SAFE_NO_PAD.encode(&digest[..NONCE_BYTES])
     }
 
     /// Only a client that may be served learns of the other nodes.
     pub fn line(&self, shared: &Shared, is_admitted: bool) -> String {
-        let cluster = &shared.rooms.cluster;
+        let cluster = &shared.handles.cluster;
         let switches = cluster.access().switches();
         let Situation { serving, is_leaving } = shared.situation.borrow().clone();
         let addresses =

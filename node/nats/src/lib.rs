@@ -1,4 +1,4 @@
-//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`Rooms`]. Owns
+//! The NATS listener: translates the client protocol and JetStream's requests into calls on [`NatsHandles`]. Owns
 //! connections, one task each. Keeps no message, consumer or pending delivery itself, never names another door, never
 //! reaches below its rooms.
 #![forbid(unsafe_code)]
@@ -53,33 +53,39 @@ const PULLS_MAX: usize = 100_000;
 
 /// The rooms that NATS clients may use.
 #[derive(Clone)]
-pub struct Rooms {
+pub struct NatsHandles {
     pub subjects: Subjects,
     pub cluster: Cluster,
 }
 
 /// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
-    let DoorContext { rooms, extras, budget, listener, stop } = context;
-    let rooms = Rooms { subjects: rooms.subjects, cluster: rooms.cluster };
-    Box::pin(serve(rooms, extras.nats, budget, listener, stop))
+    let DoorContext { handles, extras, budget, listener, stop } = context;
+    let handles = NatsHandles { subjects: handles.subjects, cluster: handles.cluster };
+    Box::pin(serve(handles, extras.nats, budget, listener, stop))
 }
 
 /// Serves NATS clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+pub async fn serve(
+    handles: NatsHandles,
+    config: config::Nats,
+    budget: Budget,
+    listener: Box<dyn Listener>,
+    stop: Stop,
+) {
     let listening = ClientListener {
         listener,
         label: LISTENER,
-        cluster: rooms.cluster.clone(),
+        cluster: handles.cluster.clone(),
         needs_log: false,
         stop_delay: std::time::Duration::ZERO,
     };
-    let api = |name| rooms.cluster.metrics().api(LISTENER, name);
+    let api = |name| handles.cluster.metrics().api(LISTENER, name);
     let apis =
         Apis { publish: api("publish"), ack: api("ack"), pull: api("consumer_next"), direct_get: api("direct_get") };
     let shared = Arc::new(Shared {
-        situation: watch::Sender::new(info::Situation::of(&rooms.cluster)),
-        rooms,
+        situation: watch::Sender::new(info::Situation::of(&handles.cluster)),
+        handles,
         config,
         budget,
         apis,
@@ -95,13 +101,13 @@ pub async fn serve(rooms: Rooms, config: config::Nats, budget: Budget, listener:
         biased;
         () = listening.serve_or_refuse(stop.clone(), connection, refusal) => {}
         () = info::follow(&shared) => {}
-        () = shared.rooms.subjects.keep_advising() => {}
+        () = shared.handles.subjects.keep_advising() => {}
     }
 }
 
 /// What all connections of a node share.
 struct Shared {
-    rooms: Rooms,
+    handles: NatsHandles,
     config: config::Nats,
     budget: Budget,
     apis: Apis,
@@ -126,6 +132,6 @@ impl Deref for Shared {
     type Target = Base;
 
     fn deref(&self) -> &Base {
-        &self.rooms.cluster
+        &self.handles.cluster
     }
 }

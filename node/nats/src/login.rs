@@ -92,7 +92,7 @@ pub async fn log_in(
     shared: &Shared,
     has_place: bool,
 ) -> Result<LoggedIn, String> {
-    let access = shared.rooms.cluster.access();
+    let access = shared.handles.cluster.access();
     let greeting = Greeting { id: registered.id(), via: stream.local_addr(), from: stream.peer_addr() };
     let switches = access.switches();
     let told = greeting.line(shared, !switches.requires_login() && !switches.tls_required);
@@ -155,7 +155,7 @@ async fn admit(
     greeting: Greeting,
     options: &Options,
 ) -> Result<SubjectSession, String> {
-    let access = shared.rooms.cluster.access();
+    let access = shared.handles.cluster.access();
     if let Err(refusal) = access.admits_transport(&caller) {
         access.refuse(&caller, refusal);
         return Err("Secure Connection - TLS Required".to_owned());
@@ -176,8 +176,8 @@ async fn admit(
         return Err(VIOLATION.to_owned());
     }
 
-    shared.rooms.cluster.metadata().require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
-    let subjects = &shared.rooms.subjects;
+    shared.handles.cluster.metadata().require(Level::V4).await.map_err(|too_low| too_low.to_string())?;
+    let subjects = &shared.handles.subjects;
     let session = subjects.session(caller, &vhost).map_err(|_| VIOLATION)?;
     if !subjects.queues().topology().has_vhost(&vhost) {
         return Err(format!("Virtual host {vhost} does not exist"));
@@ -195,7 +195,7 @@ async fn identify(
     greeting: Greeting,
     options: &Options,
 ) -> Result<(Principal, String), AccessError> {
-    let access = shared.rooms.cluster.access();
+    let access = shared.handles.cluster.access();
     if !options.nkey.is_empty() {
         return log_in_by_nkey(access, caller, &options.nkey, &greeting.nonce(shared), &options.sig).await;
     }

@@ -61,7 +61,7 @@ impl Client {
         Self {
             registered,
             output,
-            channels: shared.rooms.subjects.channel_session(Arc::new(subscriber)),
+            channels: shared.handles.subjects.channel_session(Arc::new(subscriber)),
             shared,
             via,
             has_left: SetOnce::new(),
@@ -74,7 +74,7 @@ impl Client {
     }
 
     pub fn access(&self) -> &Access {
-        &self.shared.rooms.access
+        &self.shared.handles.access
     }
 
     pub fn throttle(&self) -> &Throttle {
@@ -82,11 +82,11 @@ impl Client {
     }
 
     pub fn queues(&self) -> &Queues {
-        &self.shared.rooms.queues
+        &self.shared.handles.queues
     }
 
     pub fn keys(&self) -> &Keys {
-        &self.shared.rooms.keys
+        &self.shared.handles.keys
     }
 
     pub fn delivery(&self) -> &Delivery {
@@ -94,7 +94,7 @@ impl Client {
     }
 
     pub fn subjects(&self) -> &Subjects {
-        &self.shared.rooms.subjects
+        &self.shared.handles.subjects
     }
 
     /// Whether the client is in RESP2's subscribed mode, where it cannot tell a reply from a message.

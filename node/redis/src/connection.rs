@@ -37,7 +37,7 @@ async fn open(
     stop: &Stop,
     has_place: bool,
 ) -> End {
-    let access = &shared.rooms.access;
+    let access = &shared.handles.access;
     let via = stream.local_addr();
     stream.keep_alive();
 

@@ -1,4 +1,4 @@
-//! The Redis listener: translates Redis' commands for streams and keys into calls on [`Rooms`].
+//! The Redis listener: translates Redis' commands for streams and keys into calls on [`RedisHandles`].
 //! Owns connections, one task each. Keeps no key, entry, group or pending message itself, never names another door,
 //! never reaches below its rooms.
 #![forbid(unsafe_code)]
@@ -43,7 +43,7 @@ const BLOCK_ENTRIES: u64 = 100;
 
 /// The rooms that Redis clients may use.
 #[derive(Clone)]
-pub struct Rooms {
+pub struct RedisHandles {
     pub access: Access,
     pub queues: Queues,
     pub keys: Keys,
@@ -53,29 +53,35 @@ pub struct Rooms {
 
 /// This protocol's entry of [`node_services::Doors`].
 pub fn door(context: DoorContext) -> Task {
-    let DoorContext { rooms, extras, budget, listener, stop } = context;
-    let rooms = Rooms {
-        access: rooms.access,
-        queues: rooms.queues,
-        keys: rooms.keys,
-        cluster: rooms.cluster,
-        subjects: rooms.subjects,
+    let DoorContext { handles, extras, budget, listener, stop } = context;
+    let handles = RedisHandles {
+        access: handles.access,
+        queues: handles.queues,
+        keys: handles.keys,
+        cluster: handles.cluster,
+        subjects: handles.subjects,
     };
-    Box::pin(serve(rooms, extras.redis, budget, listener, stop))
+    Box::pin(serve(handles, extras.redis, budget, listener, stop))
 }
 
 /// Serves Redis clients on `listener` until `stop`; returns once every connection is closed.
-pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener: Box<dyn Listener>, stop: Stop) {
+pub async fn serve(
+    handles: RedisHandles,
+    config: config::Redis,
+    budget: Budget,
+    listener: Box<dyn Listener>,
+    stop: Stop,
+) {
     let listening = ClientListener {
         listener,
         label: LISTENER,
-        cluster: rooms.cluster.clone(),
+        cluster: handles.cluster.clone(),
         needs_log: false,
         stop_delay: std::time::Duration::ZERO,
     };
-    let steps = rooms.cluster.config().limits.request_memory_bytes / transactions::PART_OF_ALL / input::STEP_BYTES;
+    let steps = handles.cluster.config().limits.request_memory_bytes / transactions::PART_OF_ALL / input::STEP_BYTES;
     let shared = Arc::new(Shared {
-        rooms,
+        handles,
         config,
         budget,
         block_entries: AtomicU64::new(BLOCK_ENTRIES),
@@ -91,7 +97,7 @@ pub async fn serve(rooms: Rooms, config: config::Redis, budget: Budget, listener
 
 /// What all connections of a node share.
 pub struct Shared {
-    rooms: Rooms,
+    handles: RedisHandles,
     config: config::Redis,
     budget: Budget,
     /// A trim with `~` takes whole blocks of so many entries.
@@ -114,6 +120,6 @@ impl Deref for Shared {
     type Target = Base;
 
     fn deref(&self) -> &Base {
-        &self.rooms.cluster
+        &self.handles.cluster
     }
 }

@@ -32,7 +32,7 @@ use node_base::seams::{Seams, Stop, Stopper};
 use node_base::tasks::Tasks;
 use node_cluster::bootstrap::Ports;
 use node_services::Doors;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -105,7 +105,7 @@ impl Addresses {
 
 /// A node that runs. Dropping it without [`Node::stop`] is a crash.
 pub struct Node {
-    rooms: Rooms,
+    handles: NodeHandles,
     addresses: Addresses,
     redis_address: Option<SocketAddr>,
     nats_address: Option<SocketAddr>,
@@ -148,11 +148,11 @@ impl Node {
                 Box::pin(recheck::run(&config, &seams, &store, peer.as_mut())).await?;
             }
             let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
-            let parts = parts::build_rooms(config, extras.clone(), &seams, store, peers, &tasks, addresses)?;
+            let parts = parts::build_handles(config, extras.clone(), &seams, store, peers, &tasks, addresses)?;
             let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
-            let serving = doors::serve(doors, clients, &parts.rooms, &extras, &stop);
+            let serving = doors::serve(doors, clients, &parts.handles, &extras, &stop);
 
-            let rooms = parts.rooms.clone();
+            let handles = parts.handles.clone();
             let engine = parts.engine.clone();
             let tree = Arc::default();
             let (report, membership_error) = oneshot::channel();
@@ -160,7 +160,7 @@ impl Node {
             let membership = tokio::spawn(tasks.endless("membership", living)).abort_handle();
 
             Ok(Self {
-                rooms,
+                handles,
                 addresses,
                 redis_address,
                 nats_address,
@@ -205,8 +205,8 @@ impl Node {
         self.nats_address
     }
 
-    pub fn rooms(&self) -> &Rooms {
-        &self.rooms
+    pub fn handles(&self) -> &NodeHandles {
+        &self.handles
     }
 
     pub fn addresses(&self) -> Addresses {
@@ -215,7 +215,7 @@ impl Node {
 
     /// The counters of the node's store, which stay readable during and after the shutdown.
     pub fn storage_stats(&self) -> Arc<storage::Stats> {
-        self.rooms.storage_stats()
+        self.handles.storage_stats()
     }
 
     /// Makes one partition's actor panic: fault drills and tests.
@@ -227,7 +227,7 @@ impl Node {
 
     /// Ends when the node cannot go on, and says why. Cancel safe.
     pub async fn failed(&mut self) -> Error {
-        let reason = self.rooms.tasks.failed().await;
+        let reason = self.handles.tasks.failed().await;
         self.membership_error.try_recv().unwrap_or_else(|_| Error::Internal(reason.to_owned()))
     }
 
@@ -246,10 +246,10 @@ impl Node {
     /// Stops cleanly, in this order: readiness, leaderships, client connections, Raft groups, the store.
     pub fn stop(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.rooms.stop();
+            self.handles.stop();
             // Wait for a round of heartbeats. If the other nodes are stopping too, no leadership is transferred, and
             // the same leaders are elected after the restart.
-            sleep(self.rooms.config().raft.node_heartbeat * 3 / 2).await;
+            sleep(self.handles.config().raft.node_heartbeat * 3 / 2).await;
             self.let_clients_go().await;
 
             self.membership.abort();
@@ -263,7 +263,7 @@ impl Node {
 
             let in_order = led.is_some();
             if let Some(led) = led
-                && let Err(error) = record_clean_shutdown(&self.rooms, &self.engine, led).await
+                && let Err(error) = record_clean_shutdown(&self.handles, &self.engine, led).await
             {
                 tracing::warn!(
                     %error,
@@ -303,11 +303,11 @@ impl Node {
 }
 
 async fn record_clean_shutdown(
-    rooms: &Rooms,
+    handles: &NodeHandles,
     engine: &Arc<dyn storage::Engine>,
     led: raft::Terms,
 ) -> Result<(), storage::Error> {
-    let directory = rooms.peers.directory().clone();
+    let directory = handles.peers.directory().clone();
     let recording = storage::engine::housekeeping(engine, move |engine| {
         memory::write(&directory, engine)?;
         storage::identity::note_clean_shutdown(engine, led)

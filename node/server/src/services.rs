@@ -19,7 +19,7 @@ use node_base::rpc::tools::{Request, Response};
 use node_cluster::ClientScope;
 use node_cluster::bootstrap::Bootstrap;
 use node_delivery::digest;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 /// The services of one node.
 pub struct NodeServices {
@@ -29,7 +29,7 @@ pub struct NodeServices {
     /// Where heartbeats are noted.
     pub router: Arc<Router>,
     /// Carries out forwarded commands.
-    pub rooms: Rooms,
+    pub handles: NodeHandles,
     /// Founding and joining.
     pub bootstrap: Arc<Bootstrap>,
 }
@@ -49,13 +49,13 @@ impl Services for NodeServices {
     }
 
     fn control(&self, _from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
-        let rooms = self.rooms.clone();
-        async move { rooms.cluster.metadata().serve_control(command).await }.boxed()
+        let handles = self.handles.clone();
+        async move { handles.cluster.metadata().serve_control(command).await }.boxed()
     }
 
     fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
-        let rooms = self.rooms.clone();
-        async move { answer(&rooms, question).await }.boxed()
+        let handles = self.handles.clone();
+        async move { answer(&handles, question).await }.boxed()
     }
 
     fn queue(
@@ -65,11 +65,11 @@ impl Services for NodeServices {
         head: Bytes,
         body: Vec<Bytes>,
     ) -> BoxFuture<'static, Result<(Bytes, Vec<Bytes>), RemoteError>> {
-        self.rooms.queues.serve_queue(from, group, head, body)
+        self.handles.queues.serve_queue(from, group, head, body)
     }
 
     fn subjects(&self, from: NodeId, batch: subjects::Batch, part: &[u8]) -> subjects::Taken {
-        self.rooms.subjects.receive(from, batch, part)
+        self.handles.subjects.receive(from, batch, part)
     }
 
     fn heartbeat(&self, from: NodeId, heartbeat: Heartbeat, outlook: Option<Outlook>) {
@@ -78,9 +78,9 @@ impl Services for NodeServices {
         if let Some(smoothed_ms) = wall_ms {
             let ahead_ms = outlook.as_ref().map_or(0, |outlook| outlook.machine_ahead_seconds.saturating_mul(1_000));
             let machine_ms = smoothed_ms.saturating_add(ahead_ms);
-            self.rooms.clock().heard(from, ClockReport { smoothed_ms, machine_ms });
+            self.handles.clock().heard(from, ClockReport { smoothed_ms, machine_ms });
         }
-        self.rooms.peers.note_heartbeat();
+        self.handles.peers.note_heartbeat();
 
         let slack = std::time::Duration::from_millis(outlook.as_ref().map_or(0, |outlook| outlook.slack_ms.into()));
         if let Some(report) = outlook.as_ref().and_then(|outlook| outlook.progress.clone()) {
@@ -100,7 +100,7 @@ impl Services for NodeServices {
     }
 
     fn inquire(&self, address: String) -> BoxFuture<'static, io::Result<Testimony>> {
-        let connector = self.rooms.peers.connector().clone();
+        let connector = self.handles.peers.connector().clone();
         async move { connector.inquire(&address).await }.boxed()
     }
 
@@ -114,16 +114,16 @@ impl Services for NodeServices {
     }
 }
 
-fn active_consumers(rooms: &Rooms, of: Option<GroupId>) -> Vec<ActiveConsumer> {
-    let mut active = rooms.queues.delivery().reports().active_consumers_here(of);
-    for one in rooms.groups.active_members_here(of) {
+fn active_consumers(handles: &NodeHandles, of: Option<GroupId>) -> Vec<ActiveConsumer> {
+    let mut active = handles.queues.delivery().reports().active_consumers_here(of);
+    for one in handles.groups.active_members_here(of) {
         active.push(ActiveConsumer { log: one.log, id: digest(&[one.group.as_bytes(), one.member.as_bytes()]) });
     }
     active
 }
 
-async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteError> {
-    let Rooms { cluster, groups, queues, .. } = rooms;
+async fn answer(handles: &NodeHandles, question: Question) -> Result<Answered, RemoteError> {
+    let NodeHandles { cluster, groups, queues, .. } = handles;
     let reports = queues.delivery().reports();
     Ok(match question {
         Question::HandOver { group, to } => {
@@ -138,17 +138,17 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::Image
         }
         Question::State => Answered::State(cluster.health().state_here()),
-        Question::NearLimits => Answered::NearLimits(Report(rooms.monitor.near_limits_here())),
-        Question::Duplicates => Answered::Duplicates(Report(rooms.peers.directory().duplicates())),
+        Question::NearLimits => Answered::NearLimits(Report(handles.monitor.near_limits_here())),
+        Question::Duplicates => Answered::Duplicates(Report(handles.peers.directory().duplicates())),
         Question::Migrations => Answered::Migrations(Report(node_services::monitor::migrations_here(cluster))),
         Question::Digests => Answered::Digests(Report(cluster.digests().digests_here().await)),
         Question::LastIndex(group) => Answered::LastIndex(cluster.digests().last_index_here(group).await?),
         Question::DiskContents => {
-            Answered::DiskContents(Report(rooms.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
+            Answered::DiskContents(Report(handles.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
         }
         Question::Connections => Answered::Connections(cluster.connections().connections_here()),
         Question::Publishers => Answered::Publishers(cluster.connections().publishers_here()),
-        Question::Security => Answered::Security(Report(rooms.access.report_here())),
+        Question::Security => Answered::Security(Report(handles.access.report_here())),
         Question::CloseConnection { name, why } => {
             Answered::Closed(cluster.connections().close_connection_here(ClientScope::Amqp, &name, &why))
         }
@@ -157,8 +157,8 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
             Answered::Closed(cluster.connections().close_connection_here(ClientScope::All, &name, &why))
         }
 
-        Question::Backup(id, step) => rooms.backups.serve_peer(id, step.0).await?,
-        Question::Recovery(question) => rooms.recovery.serve_peer(question.0).await?,
+        Question::Backup(id, step) => handles.backups.serve_peer(id, step.0).await?,
+        Question::Recovery(question) => handles.recovery.serve_peer(question.0).await?,
 
         Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
         Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await.groups),
@@ -180,26 +180,26 @@ async fn answer(rooms: &Rooms, question: Question) -> Result<Answered, RemoteErr
 
         Question::Queues(only) => Answered::Queues(reports.stats_here(only)),
         Question::Channels(queue) => Answered::Channels(reports.channels_here(queue)),
-        Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(rooms, log)),
+        Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(handles, log)),
         Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history().history_bytes_here(queue)?),
         Question::HotKey(queue) => Answered::HotKey(Report(reports.hot_key_here(queue).await?)),
         Question::ReachedBounds => Answered::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await)),
         Question::Strings(log) => Answered::Strings(Report(queues.streams().strings_state_here(log)?)),
-        Question::Trim(queue, before) => Answered::Trimmed(rooms.log.trim_here(queue, before).await?),
+        Question::Trim(queue, before) => Answered::Trimmed(handles.log.trim_here(queue, before).await?),
 
         Question::NamedCursors(of) => Answered::NamedCursors(Report(reports.logs_led_here(&of.0).await)),
         Question::CursorMessages { log, name, from, count } => {
             Answered::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
         }
 
-        Question::Archiver(question) => Answered::Archiver(Report(rooms.archiver.serve_peer(question.0).await?)),
+        Question::Archiver(question) => Answered::Archiver(Report(handles.archiver.serve_peer(question.0).await?)),
 
-        Question::Tools(request) => Answered::Tools(answer_tools(rooms, request).await?),
+        Question::Tools(request) => Answered::Tools(answer_tools(handles, request).await?),
     })
 }
 
-async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, RemoteError> {
-    let Rooms { log, groups, queues, monitor, .. } = rooms;
+async fn answer_tools(handles: &NodeHandles, request: Request) -> Result<Response, RemoteError> {
+    let NodeHandles { log, groups, queues, monitor, .. } = handles;
     Ok(match request {
         Request::Logs(logs, position) => Response::Logs(log.states_here(logs, position).await),
         Request::Scan(scan) => Response::Scanned(log.scan_here(scan).await?.map(|record| record.view)),
@@ -218,7 +218,7 @@ async fn answer_tools(rooms: &Rooms, request: Request) -> Result<Response, Remot
         }
         Request::DeleteGroup(group) => {
             groups.delete_here(&group).await?;
-            rooms.shares.follow_deletion(&group).await;
+            handles.shares.follow_deletion(&group).await;
             Response::Done
         }
 

@@ -4,14 +4,14 @@ use node_base::seams::{Listener, Stop};
 use node_base::tasks::Task;
 use node_cluster::listening::Budget;
 
-use crate::rooms::Rooms;
+use crate::handles::NodeHandles;
 
 /// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
 pub type Door = fn(DoorContext) -> Task;
 
 /// What a door serves its clients with.
 pub struct DoorContext {
-    pub rooms: Rooms,
+    pub handles: NodeHandles,
     pub extras: Extras,
     /// Each door has its own, so that publishers blocked by a full disk do not starve the other protocols.
     pub budget: Budget,

@@ -7,10 +7,10 @@
 #![forbid(unsafe_code)]
 
 mod doors;
+pub mod handles;
 pub mod manifest;
 pub mod migrations;
 pub mod monitor;
 pub mod recovery;
-pub mod rooms;
 
 pub use doors::{Door, DoorContext, Doors};

@@ -31,7 +31,7 @@ use self::deletions::Deletions;
 use self::entry::{Entry, Rejection};
 use self::inventory::Inventory;
 use self::planner::Planner;
-use crate::rooms::Rooms;
+use crate::handles::NodeHandles;
 
 pub use format::{EntryFields, EntryKind, Manifest};
 pub use report::{ApplyReport, ApplyRequest, EntryChange, EntryMessage, KeyChange, ManifestExport};
@@ -54,9 +54,9 @@ pub enum ApplyError {
 }
 
 /// The manifest that recreates the cluster's objects.
-pub async fn export(rooms: &Rooms, caller: &Caller) -> Result<ManifestExport, ApplyError> {
-    rooms.access.require(caller, EXPORT_ACCESS).await.map_err(NotSecured::from)?;
-    let draft = Box::pin(rooms.queues.topology().draft()).await?;
+pub async fn export(handles: &NodeHandles, caller: &Caller) -> Result<ManifestExport, ApplyError> {
+    handles.access.require(caller, EXPORT_ACCESS).await.map_err(NotSecured::from)?;
+    let draft = Box::pin(handles.queues.topology().draft()).await?;
     let mut manifest = inventory(draft.image()).into_manifest();
     for (kind, entries) in &mut manifest {
         for fields in entries {
@@ -65,19 +65,19 @@ pub async fn export(rooms: &Rooms, caller: &Caller) -> Result<ManifestExport, Ap
         }
     }
 
-    let omits_security = rooms.access.allows(caller, RequiredAccess::SEE_SECURITY).is_err();
+    let omits_security = handles.access.allows(caller, RequiredAccess::SEE_SECURITY).is_err();
     manifest.retain(|kind, _| !(omits_security && kind.is_security()));
     Ok(ManifestExport { manifest, omits_security })
 }
 
 /// Validates the whole manifest, and then applies it unless the request is a dry run.
-pub async fn apply(rooms: &Rooms, caller: &Caller, request: ApplyRequest) -> Result<ApplyReport, ApplyError> {
-    rooms.access.require(caller, APPLY_ACCESS).await.map_err(NotSecured::from)?;
+pub async fn apply(handles: &NodeHandles, caller: &Caller, request: ApplyRequest) -> Result<ApplyReport, ApplyError> {
+    handles.access.require(caller, APPLY_ACCESS).await.map_err(NotSecured::from)?;
     if request.manifest.keys().any(|kind| kind.is_security()) {
-        rooms.cluster.security().may_secure(caller).await?;
+        handles.cluster.security().may_secure(caller).await?;
     }
-    let draft = Box::pin(rooms.queues.topology().draft()).await?;
-    let mut planner = Planner::new(rooms, caller, draft, rooms.cluster.settings().config_intake().await.strict());
+    let draft = Box::pin(handles.queues.topology().draft()).await?;
+    let mut planner = Planner::new(handles, caller, draft, handles.cluster.settings().config_intake().await.strict());
     let report = Box::pin(plan_all(&mut planner, &request.manifest)).await;
 
     if request.dry_run {
@@ -90,7 +90,7 @@ pub async fn apply(rooms: &Rooms, caller: &Caller, request: ApplyRequest) -> Res
     if can_delete && !request.allow_message_deletion {
         return Err(ApplyError::Unconfirmed(report.message_deletions));
     }
-    let committed = Box::pin(planner.plan.commit(rooms, caller, can_delete)).await;
+    let committed = Box::pin(planner.plan.commit(handles, caller, can_delete)).await;
     committed.map_err(|rejection| ApplyError::Interrupted { reason: rejection.message })?;
     Ok(ApplyReport { applied: true, ..report })
 }

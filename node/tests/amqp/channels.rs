@@ -242,9 +242,9 @@ async fn line_breaks_are_no_part_of_an_exchanges_name() {
     let node = start().await;
     let mut client = Frames::channel(&node).await;
     client.ask(1, exchange::Declare { exchange: short("news\r\n"), kind: short("topic"), ..Default::default() }).await;
-    assert!(node.rooms().queues.topology().exchange("/", "news").is_some());
+    assert!(node.handles().queues.topology().exchange("/", "news").is_some());
     client.ask(1, exchange::Delete { exchange: short("news\n"), ..Default::default() }).await;
-    assert!(node.rooms().queues.topology().exchange("/", "news").is_none());
+    assert!(node.handles().queues.topology().exchange("/", "news").is_none());
 }
 
 #[tokio::test]
@@ -257,6 +257,6 @@ async fn an_auto_delete_queue_is_gone_before_its_last_cancel_ok() {
     }
     for (tag, stays) in [("first", true), ("last", false)] {
         client.ask(1, basic::Cancel { consumer_tag: short(tag), no_wait: false }).await;
-        assert_eq!(node.rooms().queues.topology().queue("/", "brief").is_some(), stays, "after the {tag}");
+        assert_eq!(node.handles().queues.topology().queue("/", "brief").is_some(), stays, "after the {tag}");
     }
 }

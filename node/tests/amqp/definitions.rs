@@ -30,7 +30,7 @@ async fn all_faults_are_named_at_once_and_a_dry_run_finds_the_same() {
         ],
     });
     let (status, mut report) = asked(&node, "POST /api/definitions?dry_run", &document).await;
-    assert_eq!((status, node.rooms().queues.topology().has_vhost("shop")), (200, false), "{report}");
+    assert_eq!((status, node.handles().queues.topology().has_vhost("shop")), (200, false), "{report}");
     assert_eq!(report["made"], json!({ "vhost": 1, "queue": 1, "binding": 1 }));
     assert_eq!(report["taken"], json!({ "vhost": 1, "queue": 2, "binding": 1 }));
     let faults = [
@@ -118,7 +118,7 @@ async fn files_are_read_as_they_were_saved_or_refused_with_the_cause() {
         ("form", format!("{form}{}\r\n--b--\r\n", text("form")).into_bytes()),
     ] {
         assert_eq!(raw(&node, POST, GUEST, &file).await.0, 204, "{name}");
-        assert!(node.rooms().queues.topology().has_vhost(&format!("größe-{name}")), "{name}");
+        assert!(node.handles().queues.topology().has_vhost(&format!("größe-{name}")), "{name}");
     }
     for (file, why) in [
         (&b"{\n\"vhosts\": [{\"name\": \"gr\xf6\xdfe\"}]}"[..], "line 2 is not UTF-8"),
@@ -136,14 +136,14 @@ async fn an_import_outlives_its_client_and_a_second_one_proposes_nothing() {
     let node = start().await;
     let binding = |key: u32| json!({ "source": "amq.topic", "destination": "q", "routing_key": key });
     let document = json!({ "queues": [{ "name": "q" }], "bindings": (0..1_000).map(binding).collect::<Value>() });
-    let mut images = node.rooms().image_watch();
+    let mut images = node.handles().image_watch();
     let connection = send(&node, POST, GUEST, document.to_string().as_bytes()).await;
     images.wait_for(|image| image.topic("q").is_some()).await.map(drop).expect("the node runs");
     drop(connection);
     let ended = async || Some(get(&node, "/api/import-status").await).filter(|report| report["state"] == "done");
     let all = json!({ "queue": 1, "binding": 1_000 });
     assert_has(&until("the import's end", ended).await, &json!({ "made": all, "remaining": 0 }));
-    assert_eq!(node.rooms().queues.reports().bindings().len(), 1_000);
+    assert_eq!(node.handles().queues.reports().bindings().len(), 1_000);
 
     assert_eq!(import(&node, &document).await.0, 204);
     let report = get(&node, "/api/import-status").await;
@@ -188,7 +188,7 @@ async fn the_streams_of_redis_and_nats_keep_their_kind_and_stay_out_of_the_lists
         assert_eq!(get(&target, "/api/definitions").await, exported);
     }
     let kinds = ["KV_prices", "SHOP", "jobs:eu"]
-        .map(|name| target.rooms().queues.topology().queue("/", name).unwrap().kind().key());
+        .map(|name| target.handles().queues.topology().queue("/", name).unwrap().kind().key());
     assert_eq!(kinds, ["bucket", "jetstream_stream", "redis_stream"]);
 
     for (row, why) in [

@@ -99,7 +99,7 @@ async fn a_dead_client_is_reset_and_what_it_did_not_take_forgotten() {
     client.open_channel(1).await;
     let (queue, consumer_tag) = (short("much"), short("me"));
     client.send(1, basic::Consume { queue, consumer_tag, no_ack: true, ..Default::default() }).await;
-    until("its end", async || (node.rooms().cluster.connections().list_amqp().await.len() == 1).then_some(())).await;
+    until("its end", async || (node.handles().cluster.connections().list_amqp().await.len() == 1).then_some(())).await;
     assert!(client.is_reset().await, "the node waits for a dead client to read");
 }
 
@@ -132,7 +132,7 @@ async fn a_node_that_stopped_lets_go_of_everything() {
     client.publish_to("used", b"once").await;
     assert!(matches!(client.method(1).await, Method::Basic(basic::Method::Ack(_))));
     drop(client);
-    let held = std::sync::Arc::downgrade(node.rooms().metrics());
+    let held = std::sync::Arc::downgrade(node.handles().metrics());
     let begun = Instant::now();
     node.running.stop().await;
     until("nobody who holds the broker", async || held.upgrade().is_none().then_some(())).await;

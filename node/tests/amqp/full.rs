@@ -50,7 +50,7 @@ async fn bindings_are_refused_in_words_before_they_are_too_many_bytes_to_start_w
 
     let node = node.restart(listening).await;
     let mut client = Frames::channel(&node).await;
-    let vhost = node.rooms().image().topology.vhost("/").cloned().expect("the default one");
+    let vhost = node.handles().image().topology.vhost("/").cloned().expect("the default one");
     assert!((bound..asked).contains(&vhost.bindings().count()), "confirmed bindings are there");
     assert_eq!(client.ask(1, bind(0)).await, ok, "an existing binding may be declared again");
     let unbind = exchange::Unbind {

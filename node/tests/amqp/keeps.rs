@@ -62,8 +62,8 @@ async fn a_deletion_sees_what_its_channel_and_closed_connections_did_before() {
 }
 
 async fn raise_alarm(node: &Node) {
-    node.disk.set_free(node.rooms().config().storage.disk_free_bytes_min / 2);
-    until("the alarm", async || node.rooms().is_disk_low().then_some(())).await;
+    node.disk.set_free(node.handles().config().storage.disk_free_bytes_min / 2);
+    until("the alarm", async || node.handles().is_disk_low().then_some(())).await;
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn large_messages_that_are_rejected_out_of_order_reach_the_dead_letter_que
     }
 
     // The target is full, so the dead letters wait in the order of their rejection.
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     let group = queues.topology().queue("/", "jobs").unwrap().partition_group;
     let count = |set: &AckSet| set.targets().map(|target| set.sendings(target).count()).sum::<usize>();
     let waiting = || queues.delivery().reports().read_cursor(group, count);
@@ -191,8 +191,10 @@ async fn dead_letters_wait_for_room_in_their_target_and_keep_their_queue_from_ex
     for body in 0..20 {
         assert_eq!(*client.delivery().await.2.body, [body]);
     }
-    until("the end of the source", async || node.rooms().queues.topology().queue("/", "brief").is_none().then_some(()))
-        .await;
+    until("the end of the source", async || {
+        node.handles().queues.topology().queue("/", "brief").is_none().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,9 +233,9 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
 
     assert_eq!(count(&mut client, "jobs").await, 0, "a count waits for the queue's leader");
 
-    let rooms = node.rooms();
-    let queue = rooms.queues.topology().queue("/", "jobs").expect("declared");
-    let reports = rooms.queues.delivery().reports();
+    let handles = node.handles();
+    let queue = handles.queues.topology().queue("/", "jobs").expect("declared");
+    let reports = handles.queues.delivery().reports();
     let room = || reports.read_cursor(queue.partition_group, AckSet::room).unwrap_or(usize::MAX);
     let mut batch = BatchBuilder::new(Compression::None);
     (0..100).for_each(|_| batch.push(1, None, None));
@@ -242,9 +244,9 @@ async fn a_queue_whose_cursor_is_full_refuses_timed_messages_and_is_drained() {
         let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
         let request =
             AppendRequest { partition, batches: batches.clone(), begin: None, timeout: Duration::from_secs(60) };
-        rooms.log.append(request).await.expect("records without times need no room");
+        handles.log.append(request).await.expect("records without times need no room");
         until("the surplus", async || {
-            let ready = rooms.queues.delivery().queues().counts(&queue).await.ok()?.ready;
+            let ready = handles.queues.delivery().queues().counts(&queue).await.ok()?.ready;
             (ready == 10 || room() == 0).then_some(())
         })
         .await;

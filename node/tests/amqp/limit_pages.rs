@@ -69,7 +69,7 @@ async fn limits_are_imported_after_the_queues_and_exported() {
     let report =
         json!({ "made": { "limit": 2 }, "left_out": [{ "kind": "user" }, { "kind": "limit", "vhost": "gone" }] });
     assert_has(&asked(&node, "POST /api/definitions?dry_run", &document).await.1, &report);
-    assert!(node.rooms().image().quotas().is_empty());
+    assert!(node.handles().image().quotas().is_empty());
     assert_has(&asked(&node, "POST /api/definitions", &document).await.1, &report);
     assert_eq!(names(&get(&node, "/api/queues/shop").await), ["a", "b"]);
     assert_eq!(get(&node, "/api/user-limits").await, json!([{ "user": "ann", "value": { "max-channels": 4 } }]));
@@ -99,7 +99,7 @@ async fn a_user_s_limits_are_ignored_at_level_4_and_never_in_silence_above() {
     let limits = json!({ "max-channels": 4 });
     for (formats, status) in [(Formats::RELEASE_0_2, 201), (Formats::RELEASE_0_3, 400), (Formats::OURS, 400)] {
         let node = start_with_doors(formats).await;
-        let (cluster, owner) = (&node.rooms().cluster, Caller::owner());
+        let (cluster, owner) = (&node.handles().cluster, Caller::owner());
         let password = Some(passwords::keys_of("the-password").await.unwrap());
         let tags = Some(vec!["administrator".to_owned()]);
         let root = UserChange { name: "root".to_owned(), tags, password, ..UserChange::default() };

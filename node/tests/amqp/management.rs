@@ -217,7 +217,7 @@ async fn every_page_answers_and_is_measured() {
     let critical = raw(&node, "GET /api/health/checks/node-is-quorum-critical", GUEST, "").await;
     assert_eq!((critical.0, &critical.2["status"]), (503, &"failed".into()), "the node is alone");
     assert!(names(&critical.2["queues"]).contains(&"q"), "{critical:?}");
-    let measured = node.rooms().metrics().encode();
+    let measured = node.handles().metrics().encode();
     for page in pages.iter().chain(&["health/checks/node-is-quorum-critical"]) {
         assert!(measured.contains(&format!("protocol=\"admin\",api=\"/api/{page}\"")), "{page} has no label");
     }

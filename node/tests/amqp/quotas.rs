@@ -16,7 +16,7 @@ const LARGE: &[u8] = &[7; 100 << 10];
 
 async fn set(node: &Node, entity: QuotaEntity, key: &str, value: Option<f64>) {
     let change = QuotaChange::new(entity, [(key, value)]).expect("a valid quota");
-    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.expect("the quota is set");
+    node.handles().cluster.settings().change_quota(&Caller::owner(), change).await.expect("the quota is set");
 }
 
 /// Returns once the rate holds for guest.
@@ -24,7 +24,7 @@ async fn set_rate(node: &Node, rate: Rate, bytes: Option<u32>) {
     let key = if rate == Rate::Produce { "producer_byte_rate" } else { "consumer_byte_rate" };
     set(node, QuotaEntity::of_user("guest"), key, bytes.map(f64::from)).await;
     let guest = Caller::owner().as_principal(Principal::Configured("guest".to_owned()));
-    let throttle = node.rooms().access.throttle_of(&guest);
+    let throttle = node.handles().access.throttle_of(&guest);
     until("the new rate", async || (throttle.rate(rate) == bytes.map(u64::from)).then_some(())).await;
 }
 

@@ -39,7 +39,7 @@ async fn replies_come_from_any_node_in_order_and_end_with_the_channel() {
     let nodes = start_three_with(listening).await;
     let (mut requester, mut responder) = (Frames::channel(&nodes[0]).await, Frames::channel(&nodes[1]).await);
     requester.declare("rpc", Default::default()).await;
-    until("the queue everywhere", || async { nodes[1].rooms().queues.topology().queue("/", "rpc").map(drop) }).await;
+    until("the queue everywhere", || async { nodes[1].handles().queues.topology().queue("/", "rpc").map(drop) }).await;
     let consume = basic::Consume { queue: short("rpc"), no_ack: true, ..Default::default() };
     assert!(matches!(responder.ask(1, consume).await, Method::Basic(basic::Method::ConsumeOk(_))));
     requester.ask(1, replies(true, "answers")).await;

@@ -240,7 +240,7 @@ async fn channels_and_consumers_of_other_nodes_are_listed() {
     create(observer, "/api/queues/%2F/jobs", &json!({ "arguments": { "x-single-active-consumer": true } })).await;
     let mut clients = Vec::new();
     for (node, tag) in nodes.iter().zip(["first", "second"]) {
-        until("the queue", async || node.rooms().queues.topology().queue("/", "jobs")).await;
+        until("the queue", async || node.handles().queues.topology().queue("/", "jobs")).await;
         let mut client = Frames::channel(node).await;
         client.ask(1, basic::Qos { prefetch_count: 7, ..Default::default() }).await;
         client.ask(1, basic::Consume { queue: short("jobs"), consumer_tag: short(tag), ..Default::default() }).await;

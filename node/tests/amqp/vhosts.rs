@@ -46,12 +46,12 @@ async fn queues_of_one_name_in_two_virtual_hosts_are_two() {
     assert_eq!(end, "CONNECTION_FORCED - vhost 'tests' is deleted");
     assert_eq!(raw(&node, "DELETE /api/vhosts/tests", GUEST, "").await.0, 404);
     assert_eq!(raw(&node, "DELETE /api/vhosts/%2F", GUEST, "").await.0, 400);
-    until("the topic of its queue is gone", async || (node.rooms().image().topics.len() == 1).then_some(())).await;
+    until("the topic of its queue is gone", async || (node.handles().image().topics.len() == 1).then_some(())).await;
     // Exclusive queues are still cleaned up after the deletion.
     let mut other = Frames::channel(&node).await;
     other.ask(1, queue::Declare { queue: short("other"), exclusive: true, ..Default::default() }).await;
     drop(other);
-    until("its queue is gone", async || (node.rooms().image().topics.len() == 1).then_some(())).await;
+    until("its queue is gone", async || (node.handles().image().topics.len() == 1).then_some(())).await;
     let passive = queue::Declare { queue: short("jobs"), passive: true, ..Default::default() };
     let ok = queue::DeclareOk { queue: short("jobs"), message_count: 0, consumer_count: 0 };
     assert_eq!(here.ask(1, passive).await, ok.into());

@@ -8,7 +8,7 @@ use model::assign::TopicPartition;
 use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use node::access::{Caller, Permit};
 use node::groups::CoordinatorError;
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use node::seams::formats::Formats;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,7 +26,7 @@ async fn get(address: SocketAddr, page: &str) -> String {
 async fn requests_are_measured_by_page_and_strange_ones_together() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
+    ready(node.handles()).await;
     let admin = node.addresses().admin;
     for _ in 0..2 {
         assert!(get(admin, "/readyz").await.starts_with("HTTP/1.1 200"));
@@ -155,19 +155,20 @@ fn merged(document: &Value, parts: &[Value]) -> Value {
 }
 
 /// Makes a consumer group that has read one partition of `t`.
-async fn commit(rooms: &Rooms) {
-    let topic_partition = TopicPartition { topic: rooms.image().topic("t").unwrap().id, partition: PartitionIndex(0) };
+async fn commit(handles: &NodeHandles) {
+    let topic_partition =
+        TopicPartition { topic: handles.image().topic("t").unwrap().id, partition: PartitionIndex(0) };
     let metadata = String::new();
     let offset =
         Offset { offset: 0, leader_epoch: -1, metadata, retention_ms: None, committed_ms: 0, name: "t".to_owned() };
     let who = Who { group: "g".to_owned(), generation: -1, ..Who::default() };
-    rooms.groups.coordinator("g").await.unwrap();
+    handles.groups.coordinator("g").await.unwrap();
     let commit = || Command::Commit(Commit { who: who.clone(), offsets: vec![(topic_partition, offset.clone())] });
-    let mut committed = rooms.groups.group_command("g", Permit::node(commit())).await;
+    let mut committed = handles.groups.group_command("g", Permit::node(commit())).await;
     // A new coordinator responds with `Loading` until it has loaded the committed offsets.
     while committed == Err(CoordinatorError::Loading) {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        committed = rooms.groups.group_command("g", Permit::node(commit())).await;
+        committed = handles.groups.group_command("g", Permit::node(commit())).await;
     }
     assert_eq!(committed, Ok(Reply::Done(Ok(()))));
 }
@@ -204,9 +205,9 @@ async fn declare(admin: SocketAddr) {
 async fn every_answer_is_what_the_document_says() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
-    crate::cluster::world::topic(&[node.rooms()], "t", 2, 1).await;
-    commit(node.rooms()).await;
+    ready(node.handles()).await;
+    crate::cluster::world::topic(&[node.handles()], "t", 2, 1).await;
+    commit(node.handles()).await;
     let admin = node.addresses().admin;
     declare(admin).await;
     let document: Value = serde_json::from_str(&fetch(admin, "/v1/openapi.json").await.2).unwrap();
@@ -261,7 +262,7 @@ async fn every_answer_is_what_the_document_says() {
 async fn a_bad_request_is_answered_with_a_problem_document() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
+    ready(node.handles()).await;
     let admin = node.addresses().admin;
     let plain = |page: &str| {
         format!("POST {page} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
@@ -319,7 +320,7 @@ async fn a_missing_founder_is_reported_and_new_topics_wait_for_it() {
     let mut refused = world.config(3);
     refused.rack = Some("r".repeat(model::limits::NAME_BYTES_MAX + 1));
     let nodes = [world.start(1).await, world.start(2).await, world.start_with(refused).await.unwrap()];
-    let cluster = &nodes[0].rooms().cluster;
+    let cluster = &nodes[0].handles().cluster;
     crate::cluster::world::eventually("two nodes are registered", || cluster.image().nodes.len() == 2).await;
     let page = get(nodes[0].addresses().admin, "/v1/cluster").await;
     assert!(page.contains("\"founders_missing\":1"), "{page}");

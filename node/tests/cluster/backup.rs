@@ -12,22 +12,22 @@ use crate::cluster::world::{World, append, ready, topic};
 async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    let rooms = node.rooms();
-    ready(rooms).await;
-    let partition = topic(&[rooms], "t", 1, 1).await[0];
-    let group = rooms.image().topic("t").unwrap().partitions[0].group;
+    let handles = node.handles();
+    ready(handles).await;
+    let partition = topic(&[handles], "t", 1, 1).await[0];
+    let group = handles.image().topic("t").unwrap().partitions[0].group;
 
-    rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
-    append(&[rooms], partition, "waits for the pause").await;
-    assert!(matches!(rooms.backups.resume(1).await, Err(BackupError::TooSlow)));
+    handles.backups.pause(&Caller::owner(), 1).await.unwrap();
+    append(&[handles], partition, "waits for the pause").await;
+    assert!(matches!(handles.backups.resume(1).await, Err(BackupError::TooSlow)));
 
-    rooms.backups.pause(&Caller::owner(), 2).await.unwrap();
-    assert_eq!(rooms.backups.resume(2).await.unwrap().names[&group], "t-0");
-    assert!(!rooms.backups.read(&Caller::owner(), 2, group, 0).await.unwrap().is_empty());
+    handles.backups.pause(&Caller::owner(), 2).await.unwrap();
+    assert_eq!(handles.backups.resume(2).await.unwrap().names[&group], "t-0");
+    assert!(!handles.backups.read(&Caller::owner(), 2, group, 0).await.unwrap().is_empty());
     let delete = DeleteTopics { topics: vec![TopicRef::Id(partition.topic)] };
-    rooms.cluster.metadata().control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
+    handles.cluster.metadata().control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
-    while !matches!(rooms.backups.read(&Caller::owner(), 2, group, 0).await, Err(BackupError::Deleted)) {
+    while !matches!(handles.backups.read(&Caller::owner(), 2, group, 0).await, Err(BackupError::Deleted)) {
         assert!(tokio::time::Instant::now() < deadline, "the deletion is not reported");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -38,21 +38,21 @@ async fn a_pause_ends_by_itself_and_a_deleted_topic_is_named_as_such() {
 async fn a_stand_in_gives_the_entries_of_the_pause_and_no_later_ones() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    let rooms = node.rooms();
-    ready(rooms).await;
-    let partition = topic(&[rooms], "t", 1, 1).await[0];
-    let group = rooms.image().topic("t").unwrap().partitions[0].group;
-    append(&[rooms], partition, "before").await;
+    let handles = node.handles();
+    ready(handles).await;
+    let partition = topic(&[handles], "t", 1, 1).await[0];
+    let group = handles.image().topic("t").unwrap().partitions[0].group;
+    append(&[handles], partition, "before").await;
 
-    rooms.backups.pause(&Caller::owner(), 1).await.unwrap();
-    let wanted = Indexes::from(&rooms.backups.resume(1).await.unwrap().replicas[&group].indexes);
-    let paused = rooms.backups.read(&Caller::owner(), 1, group, wanted.first).await.unwrap();
-    rooms.backups.end(1);
-    append(&[rooms], partition, "after").await;
+    handles.backups.pause(&Caller::owner(), 1).await.unwrap();
+    let wanted = Indexes::from(&handles.backups.resume(1).await.unwrap().replicas[&group].indexes);
+    let paused = handles.backups.read(&Caller::owner(), 1, group, wanted.first).await.unwrap();
+    handles.backups.end(1);
+    append(&[handles], partition, "after").await;
 
     let unapplied = Indexes { last: wanted.last + 100, ..wanted };
-    assert!(matches!(rooms.backups.stand_in(1, group, unapplied), Err(BackupError::NotHeld)));
-    let held = rooms.backups.stand_in(1, group, wanted).unwrap();
-    assert_eq!(rooms.backups.read(&Caller::owner(), 1, group, held.first).await.unwrap(), paused);
+    assert!(matches!(handles.backups.stand_in(1, group, unapplied), Err(BackupError::NotHeld)));
+    let held = handles.backups.stand_in(1, group, wanted).unwrap();
+    assert_eq!(handles.backups.read(&Caller::owner(), 1, group, held.first).await.unwrap(), paused);
     node.stop().await;
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::GroupId;
 use node::access::{Caller, Permit};
 use node::backup::{BackupError, Copied, CopyError, CopyEvent, CopyOptions, Held, Piece, Sink, copy_cluster};
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use raft::backup::Replay;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,17 +46,17 @@ impl Sink for Memory {
 }
 
 impl Memory {
-    async fn attempt(&mut self, rooms: &Rooms) -> Result<Copied, CopyError<Infallible>> {
+    async fn attempt(&mut self, handles: &NodeHandles) -> Result<Copied, CopyError<Infallible>> {
         self.pieces.clear();
         let on_event = |_: CopyEvent| {};
         let options = CopyOptions { is_partial: true, on_event: &on_event, interrupted: Box::pin(pending::<()>()) };
-        copy_cluster(&rooms.backups, self, options).await
+        copy_cluster(&handles.backups, self, options).await
     }
 
-    async fn copy(&mut self, rooms: &Rooms) -> Result<Copied, CopyError<Infallible>> {
+    async fn copy(&mut self, handles: &NodeHandles) -> Result<Copied, CopyError<Infallible>> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let copied = loop {
-            match self.attempt(rooms).await {
+            match self.attempt(handles).await {
                 // A busy machine may miss the short pause.
                 Err(CopyError::Pause { .. }) if Instant::now() < deadline => sleep(WAIT_TIMEOUT / 100).await,
                 copied => break copied?,
@@ -88,12 +88,12 @@ impl Memory {
 }
 
 /// The space of each replica of `group`.
-fn spaces(nodes: &[&Rooms], group: GroupId) -> Vec<raft::Space> {
-    let replicas = nodes.iter().flat_map(|rooms| rooms.cluster.replicas().rafts());
+fn spaces(nodes: &[&NodeHandles], group: GroupId) -> Vec<raft::Space> {
+    let replicas = nodes.iter().flat_map(|handles| handles.cluster.replicas().rafts());
     replicas.filter(|replica| replica.id() == group).filter_map(|replica| replica.space()).collect()
 }
 
-fn pins(nodes: &[&Rooms], group: GroupId) -> usize {
+fn pins(nodes: &[&NodeHandles], group: GroupId) -> usize {
     spaces(nodes, group).iter().filter(|space| space.is_copied).count()
 }
 
@@ -101,7 +101,7 @@ fn pins(nodes: &[&Rooms], group: GroupId) -> usize {
 async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_refuses_another_past() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
-    let all: Vec<&Rooms> = nodes.iter().map(|node| node.rooms()).collect();
+    let all: Vec<&NodeHandles> = nodes.iter().map(|node| node.handles()).collect();
     let shared = topic(&all, "shared", 1, 3).await[0];
     // Two of these partitions have no replica on the copying node.
     let spread = topic(&all, "spread", 3, 1).await;
@@ -121,7 +121,7 @@ async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_refuses_anoth
     assert!(singles.iter().all(|single| sink.offsets(*single) == [0]));
 
     append(&all, shared, "in no copy").await;
-    let leader = all.iter().find(|rooms| rooms.leader(group).node == Some(rooms.node_id())).unwrap();
+    let leader = all.iter().find(|handles| handles.leader(group).node == Some(handles.node_id())).unwrap();
     leader.log.delete_records(Permit::node(shared), -1).await.unwrap();
     let had = sink.held[&group];
     eventually("the log is purged", || spaces(&all, group).iter().all(|space| space.purged > Some(had.index))).await;
@@ -146,7 +146,7 @@ async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_refuses_anoth
     for node in nodes.split_off(1) {
         node.stop().await;
     }
-    let partial = sink.copy(nodes[0].rooms()).await.unwrap();
+    let partial = sink.copy(nodes[0].handles()).await.unwrap();
     assert!(partial.left_out.contains_key(&group) && partial.left_out.values().all(|part| part.has_older_copy));
     assert_eq!(sink.offsets(group), [3, 4]);
     assert!(singles.iter().all(|single| sink.offsets(*single) == [0]));
@@ -157,7 +157,7 @@ async fn a_copy_gets_what_is_new_through_a_purge_and_an_outage_and_refuses_anoth
 async fn a_sink_that_hangs_keeps_only_the_log_that_it_waits_for_and_only_until_a_disk_alarm() {
     let world = World::new(1, 1);
     let node = world.found().await.remove(0);
-    let all = [node.rooms()];
+    let all = [node.handles()];
     let partitions = topic(&all, "t", 3, 1).await;
     let groups: Vec<GroupId> = all[0].image().topic("t").unwrap().partitions.iter().map(|one| one.group).collect();
     let mut sink = Memory::default();
@@ -185,21 +185,21 @@ async fn a_sink_that_hangs_keeps_only_the_log_that_it_waits_for_and_only_until_a
 async fn a_slow_backup_loses_the_logs_with_deleted_records_before_the_disk_alarm() {
     let world = World::new(1, 1);
     let node = world.found().await.remove(0);
-    let rooms = node.rooms();
-    let partitions = topic(&[rooms], "t", 2, 1).await;
-    let groups: Vec<GroupId> = rooms.image().topic("t").unwrap().partitions.iter().map(|one| one.group).collect();
-    append(&[rooms], partitions[0], &"large".repeat(100_000)).await;
-    append(&[rooms], partitions[1], "kept").await;
+    let handles = node.handles();
+    let partitions = topic(&[handles], "t", 2, 1).await;
+    let groups: Vec<GroupId> = handles.image().topic("t").unwrap().partitions.iter().map(|one| one.group).collect();
+    append(&[handles], partitions[0], &"large".repeat(100_000)).await;
+    append(&[handles], partitions[1], "kept").await;
     let caller = Caller::owner();
-    rooms.backups.pause(&caller, 1).await.unwrap();
-    rooms.backups.resume(1).await.unwrap();
-    rooms.log.delete_records(Permit::node(partitions[0]), -1).await.unwrap();
+    handles.backups.pause(&caller, 1).await.unwrap();
+    handles.backups.resume(1).await.unwrap();
+    handles.log.delete_records(Permit::node(partitions[0]), -1).await.unwrap();
 
-    world.disks[&1].set_free(2 * rooms.config().storage.disk_free_bytes_min);
-    eventually("the log is purged", || spaces(&[rooms], groups[0])[0].purged.is_some()).await;
-    assert!(matches!(rooms.backups.read(&caller, 1, groups[0], 0).await, Err(BackupError::NeedsSpace)));
-    rooms.backups.read(&caller, 1, groups[1], 0).await.unwrap();
-    rooms.backups.end(1);
+    world.disks[&1].set_free(2 * handles.config().storage.disk_free_bytes_min);
+    eventually("the log is purged", || spaces(&[handles], groups[0])[0].purged.is_some()).await;
+    assert!(matches!(handles.backups.read(&caller, 1, groups[0], 0).await, Err(BackupError::NeedsSpace)));
+    handles.backups.read(&caller, 1, groups[1], 0).await.unwrap();
+    handles.backups.end(1);
     node.stop().await;
 }
 
@@ -207,18 +207,18 @@ async fn a_slow_backup_loses_the_logs_with_deleted_records_before_the_disk_alarm
 async fn a_node_that_is_slow_to_pause_gets_the_time_that_it_needs() {
     let world = World::new(1, 1);
     let node = world.found().await.remove(0);
-    let rooms = node.rooms();
+    let handles = node.handles();
     let mut sink = Memory::default();
-    sink.copy(rooms).await.unwrap();
+    sink.copy(handles).await.unwrap();
 
     // The pause of another backup delays that of the copy, as thousands of replicas would.
     for id in 1.. {
-        rooms.backups.pause(&Caller::owner(), id).await.unwrap();
+        handles.backups.pause(&Caller::owner(), id).await.unwrap();
         let delay = async {
             sleep(Duration::from_millis(700)).await;
-            rooms.backups.end(id);
+            handles.backups.end(id);
         };
-        let (Err(error), ()) = tokio::join!(sink.attempt(rooms), delay) else { break };
+        let (Err(error), ()) = tokio::join!(sink.attempt(handles), delay) else { break };
         assert!(id < 5, "{error}");
     }
     node.stop().await;

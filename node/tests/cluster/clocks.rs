@@ -4,8 +4,8 @@ use std::time::Duration;
 use model::NodeId;
 use model::controller::topology::Arguments;
 use node::cluster::ClusterAdmin;
+use node::handles::NodeHandles;
 use node::monitor::Finding;
-use node::rooms::Rooms;
 
 use super::world::{World, eventually, ready};
 use crate::queues::{Consumer, declare, numbers, publish, texts};
@@ -13,47 +13,48 @@ use crate::support::node::until;
 
 const HOUR_MS: i64 = 3_600_000;
 
-async fn finds(rooms: &Rooms, is_wanted: impl Fn(&Finding) -> bool) {
-    until("the finding", || async { rooms.monitor.health().await.iter().any(&is_wanted).then_some(()) }).await;
+async fn finds(handles: &NodeHandles, is_wanted: impl Fn(&Finding) -> bool) {
+    until("the finding", || async { handles.monitor.health().await.iter().any(&is_wanted).then_some(()) }).await;
 }
 
 async fn messages_outlive_a_tie(ahead_ms: i64) {
     let mut world = World::new(3, 3);
     world.clocks_ahead_ms.insert(3, ahead_ms);
     let nodes = world.found().await;
-    eventually("all nodes are registered", || nodes[0].rooms().image().nodes.len() == 3).await;
+    eventually("all nodes are registered", || nodes[0].handles().image().nodes.len() == 3).await;
     let arguments = Arguments { message_ttl_ms: Some(HOUR_MS), ..Arguments::default() };
-    let queue = declare(nodes[0].rooms(), "mails", arguments).await;
+    let queue = declare(nodes[0].handles(), "mails", arguments).await;
     let group = queue.partition_group;
     for node in &nodes {
-        eventually("every node knows the queue's leader", || node.rooms().leader(group).node.is_some()).await;
+        eventually("every node knows the queue's leader", || node.handles().leader(group).node.is_some()).await;
     }
-    publish(nodes[0].rooms(), &queue, numbers(0..1)).await;
+    publish(nodes[0].handles(), &queue, numbers(0..1)).await;
     for node in nodes {
         node.stop().await;
     }
 
     let right = world.start(1).await;
     let wrong = world.start(3).await;
-    let rooms = right.rooms();
-    ready(rooms).await;
-    ready(wrong.rooms()).await;
-    finds(rooms, |finding| matches!(finding, Finding::ClocksDiffer { .. })).await;
+    let handles = right.handles();
+    ready(handles).await;
+    ready(wrong.handles()).await;
+    finds(handles, |finding| matches!(finding, Finding::ClocksDiffer { .. })).await;
     for (leader, number) in [(1, 1), (3, 2)] {
         until("the wanted leader", || async {
-            let _or_not_needed = ClusterAdmin::node(rooms.cluster.clone()).transfer_group(group, NodeId(leader)).await;
-            (rooms.leader(group).node == Some(NodeId(leader))).then_some(())
+            let _or_not_needed =
+                ClusterAdmin::node(handles.cluster.clone()).transfer_group(group, NodeId(leader)).await;
+            (handles.leader(group).node == Some(NodeId(leader))).then_some(())
         })
         .await;
-        publish(rooms, &queue, [number.to_string()]).await;
+        publish(handles, &queue, [number.to_string()]).await;
     }
 
     let third = world.start(2).await;
-    for rooms in [rooms, wrong.rooms(), third.rooms()] {
-        finds(rooms, |finding| matches!(finding, Finding::ClockWrong { node: 3, .. })).await;
+    for handles in [handles, wrong.handles(), third.handles()] {
+        finds(handles, |finding| matches!(finding, Finding::ClockWrong { node: 3, .. })).await;
     }
-    publish(rooms, &queue, numbers(3..4)).await;
-    let mut consumer = Consumer::of(rooms, &queue, 10).await;
+    publish(handles, &queue, numbers(3..4)).await;
+    let mut consumer = Consumer::of(handles, &queue, 10).await;
     assert_eq!(texts(&consumer.take(4).await), numbers(0..4));
 }
 
@@ -67,9 +68,9 @@ async fn a_node_serves_no_client_before_its_clock_is_checked() {
     tokio::time::sleep(Duration::from_secs(1)).await;
 
     let slow = world.start(3).await;
-    until("the membership", || async { slow.rooms().access.await_membership().await.ok() }).await;
-    let stamp_ms = slow.rooms().clock().stamp_ms();
-    assert!(stamp_ms > nodes[0].rooms().clock().wall_ms() - HOUR_MS);
+    until("the membership", || async { slow.handles().access.await_membership().await.ok() }).await;
+    let stamp_ms = slow.handles().clock().stamp_ms();
+    assert!(stamp_ms > nodes[0].handles().clock().wall_ms() - HOUR_MS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@ use model::GroupId;
 use model::controller::{NewTopic, STORAGE_VERSION};
 use node::access::Caller;
 use node::cluster::{FeatureChange, random_topic_id};
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use node::seams::formats::Formats;
 use storage::compression::{Codec, saved_bytes};
 use storage::engine::sim::SimDisk;
@@ -24,14 +24,14 @@ fn compressed_entries(disk: &SimDisk, group: GroupId) -> Vec<(u64, Bytes)> {
 }
 
 /// Writes a record to a new topic with this `compression.type`, and returns the codec byte of its entry.
-async fn stored_codec(rooms: &Rooms, disk: &SimDisk, name: &str, compression_type: &str) -> Option<u8> {
+async fn stored_codec(handles: &NodeHandles, disk: &SimDisk, name: &str, compression_type: &str) -> Option<u8> {
     let configs = [("compression.type".to_owned(), compression_type.to_owned())].into();
     let new = NewTopic { partitions: 1, replication: 1, configs, ..NewTopic::named(name, random_topic_id()) };
-    let partition = topic_as(&[rooms], new).await[0];
-    append(&[rooms], partition, &value()).await;
-    assert_eq!(read_all(&[rooms], partition).await, [(0, value())]);
+    let partition = topic_as(&[handles], new).await[0];
+    append(&[handles], partition, &value()).await;
+    assert_eq!(read_all(&[handles], partition).await, [(0, value())]);
 
-    let group = rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].group;
+    let group = handles.image().topic_by_id(partition.topic).unwrap().partitions[0].group;
     compressed_entries(disk, group).first().map(|(_, stored)| stored[1])
 }
 
@@ -40,22 +40,22 @@ async fn the_compression_type_takes_effect_when_the_upgrade_is_finalized() {
     let mut world = World::new(1, 1);
     world.formats.insert(1, Formats::RELEASE_0_3);
     let old = world.found().await.remove(0);
-    eventually("level 5", || old.rooms().image().feature(STORAGE_VERSION) == 5).await;
+    eventually("level 5", || old.handles().image().feature(STORAGE_VERSION) == 5).await;
     old.stop().await;
     world.formats.clear();
     let node = world.start(1).await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let disk = &world.disks[&1];
-    ready(rooms).await;
-    assert_eq!(stored_codec(rooms, disk, "early", "zstd").await, None);
+    ready(handles).await;
+    assert_eq!(stored_codec(handles, disk, "early", "zstd").await, None);
 
     let owner = Caller::owner();
     let finalize = || FeatureChange { set: [("storage.version".to_owned(), 6)].into(), dry_run: false };
-    until("level 6", || async { rooms.cluster.metadata().change_features(&owner, finalize()).await.ok() }).await;
+    until("level 6", || async { handles.cluster.metadata().change_features(&owner, finalize()).await.ok() }).await;
     let lz4 = Some(Codec::Lz4 as u8);
     let zstd = Some(Codec::Zstd as u8);
     for (name, codec) in [("uncompressed", None), ("producer", lz4), ("snappy", lz4), ("gzip", zstd), ("zstd", zstd)] {
-        assert_eq!(stored_codec(rooms, disk, name, name).await, codec, "{name}");
+        assert_eq!(stored_codec(handles, disk, name, name).await, codec, "{name}");
     }
     node.stop().await;
 }
@@ -70,10 +70,10 @@ async fn a_replica_with_a_damaged_compressed_entry_is_rebuilt() {
         config.limits.tail_cache_bytes = 64;
         nodes.push(world.start_with(config).await.unwrap());
     }
-    let all: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
-    for rooms in &all {
-        ready(rooms).await;
-        eventually("level 6", || rooms.image().feature(STORAGE_VERSION) >= 6).await;
+    let all: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
+    for handles in &all {
+        ready(handles).await;
+        eventually("level 6", || handles.image().feature(STORAGE_VERSION) >= 6).await;
     }
 
     let partition = topic(&all, "orders", 1, 3).await[0];

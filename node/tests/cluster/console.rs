@@ -46,7 +46,7 @@ async fn forms_take_units_and_find_a_binding_by_its_text() {
 
     assert_eq!(confirm(admin, "create-topic?name=t&configs=retention.ms=7d").await.0, 200);
     assert_eq!(confirm(admin, "configure-topic?topic=t&configs=retention.bytes=1KiB").await.0, 200);
-    let image = nodes[0].rooms().image();
+    let image = nodes[0].handles().image();
     assert_eq!(
         json!(image.topic("t").unwrap().configs),
         json!({ "retention.bytes": "1024", "retention.ms": "604800000" })

@@ -7,7 +7,7 @@ use model::stream::{Id, Leases, Rules, WantedId};
 use node::access::{Caller, Permit};
 use node::base::PartitionRef;
 use node::delivery::{CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy};
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use crate::cluster::admin::fetch;
@@ -28,52 +28,52 @@ async fn has(v1: &V1, name: &str, figures: Value) -> Value {
 }
 
 /// Opens a cursor as JetStream does a consumer with a filter.
-async fn filtered(rooms: &Rooms, stream: &StreamHandle, name: &str, subject: &str, expires_ms: Option<i64>) {
+async fn filtered(handles: &NodeHandles, stream: &StreamHandle, name: &str, subject: &str, expires_ms: Option<i64>) {
     let leases = Leases { subjects: vec![subject.to_owned()], pending_max: 10, expires_ms, ..Leases::default() };
     let rules = Rules { leases: Some(Box::new(leases)), ..Rules::default() };
     let cursor = Permit::node(stream.cursor(name));
-    rooms.queues.delivery().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
+    handles.queues.delivery().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
 }
 
-async fn redis_stream(rooms: &Rooms) -> StreamHandle {
+async fn redis_stream(handles: &NodeHandles) -> StreamHandle {
     until("a stream", || async {
-        rooms.queues.streams().create(&Caller::owner(), "jobs").await.ok()?;
-        rooms.queues.streams().get("jobs").ok()?
+        handles.queues.streams().create(&Caller::owner(), "jobs").await.ok()?;
+        handles.queues.streams().get("jobs").ok()?
     })
     .await
 }
 
 /// The entry gets an id of the year 1970.
-async fn add(rooms: &Rooms, stream: &StreamHandle, subject: &str, seq: u64) {
+async fn add(handles: &NodeHandles, stream: &StreamHandle, subject: &str, seq: u64) {
     let id = WantedId::Exactly(Id { ms: 1, seq });
     let writer = &Caller::owner();
     let entry = NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id, once: None };
-    rooms.queues.delivery().streams().append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap();
+    handles.queues.delivery().streams().append(&Permit::node(stream.clone()), &entry).unwrap().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_of_consumer_is_found_behind_but_no_watcher_and_no_filter_that_passes_nothing() {
     let world = World::new(1, 1);
     let nodes = with_records(&world).await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     let v1 = V1::of(&nodes[0]).await;
-    let image = rooms.image();
+    let image = handles.image();
     let old = StreamHandle::of_partition(&image, image.topic("t").unwrap(), PartitionIndex(0)).unwrap();
     let page = async |path: &str| fetch(nodes[0].addresses().admin, path).await.2;
 
-    filtered(rooms, &old, "idle", "other", None).await;
-    filtered(rooms, &old, "watcher", "t.kafka", Some(3_600_000)).await;
+    filtered(handles, &old, "idle", "other", None).await;
+    filtered(handles, &old, "watcher", "t.kafka", Some(3_600_000)).await;
     assert_eq!(has(&v1, "idle", json!([0, 0, 0])).await["lag_seconds"], 0.0);
     assert_eq!(has(&v1, "watcher", json!([0, 5, 0])).await["ephemeral"], true);
     v1.until("/v1/findings", |findings| *findings == json!([])).await;
 
     // All messages of the cursor are pending, and none is unread.
-    let consumers = rooms.queues.delivery().consumers();
+    let consumers = handles.queues.delivery().consumers();
     let audit = Permit::node(old.cursor("audit"));
     let handover = consumers.handover();
     consumers.open(&audit, CursorStart::Offset(4)).await.unwrap();
     consumers.take(&audit, TakeRequest { consumer: "ann".to_owned(), count: 1 }, &handover).await.unwrap();
-    filtered(rooms, &old, "durable", "t.kafka", None).await;
+    filtered(handles, &old, "durable", "t.kafka", None).await;
     v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "1" })).await;
     v1.expect(200, "POST /v1/queues", &json!({ "name": "q" })).await;
     v1.expect(200, "POST /v1/messages", &json!({ "routing_key": "q", "body": "job" })).await;
@@ -105,20 +105,20 @@ async fn every_kind_of_consumer_is_found_behind_but_no_watcher_and_no_filter_tha
 async fn a_consumer_counts_only_what_it_can_get_and_the_charts_show_that() {
     let world = World::new(1, 1);
     let nodes = world.found().await;
-    let rooms = nodes[0].rooms();
-    let delivery = rooms.queues.delivery();
+    let handles = nodes[0].handles();
+    let delivery = handles.queues.delivery();
     let consumers = delivery.consumers();
     let v1 = V1::of(&nodes[0]).await;
-    let stream = redis_stream(rooms).await;
+    let stream = redis_stream(handles).await;
     let future = CursorStart::After { id: Id { ms: 2, seq: 0 }, read: None };
     consumers.open(&Permit::node(stream.cursor("early")), future).await.unwrap();
 
     // The leader skips nothing behind the first message that passes.
-    add(rooms, &stream, "eu", 1).await;
-    filtered(rooms, &stream, "europe", "eu", None).await;
+    add(handles, &stream, "eu", 1).await;
+    filtered(handles, &stream, "europe", "eu", None).await;
     consumers.describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
     for (subject, seq) in ["us", "eu", "us", "eu", "us"].into_iter().zip(2..) {
-        add(rooms, &stream, subject, seq).await;
+        add(handles, &stream, subject, seq).await;
     }
     let group = Permit::node(stream.cursor("workers"));
     let handover = consumers.handover();
@@ -151,18 +151,18 @@ async fn counting_for_a_filter_wakes_no_log() {
     let mut config = world.config(1);
     config.raft.quiesce_after = Duration::from_millis(300);
     let node = world.start_with(config).await.unwrap();
-    let rooms = node.rooms();
-    ready(rooms).await;
+    let handles = node.handles();
+    ready(handles).await;
     let v1 = V1::of(&node).await;
-    let stream = redis_stream(rooms).await;
+    let stream = redis_stream(handles).await;
 
     // The leader skips nothing behind the first message that passes, so only the report reads the others.
-    add(rooms, &stream, "eu", 1).await;
-    filtered(rooms, &stream, "europe", "eu", None).await;
-    rooms.queues.delivery().consumers().describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
-    add(rooms, &stream, "us", 2).await;
-    add(rooms, &stream, "eu", 3).await;
-    let is_asleep = || rooms.cluster.replicas().groups().iter().any(|group| group.asleep);
+    add(handles, &stream, "eu", 1).await;
+    filtered(handles, &stream, "europe", "eu", None).await;
+    handles.queues.delivery().consumers().describe_cursor(&Permit::node(stream.cursor("europe"))).await.unwrap();
+    add(handles, &stream, "us", 2).await;
+    add(handles, &stream, "eu", 3).await;
+    let is_asleep = || handles.cluster.replicas().groups().iter().any(|group| group.asleep);
     eventually("the stream sleeps", is_asleep).await;
 
     has(&v1, "europe", json!([0, 2, 0])).await;
@@ -173,22 +173,22 @@ async fn counting_for_a_filter_wakes_no_log() {
 async fn health_warns_of_trimmed_messages_that_match_the_filter_but_not_of_a_purge() {
     let world = World::new(1, 1);
     let nodes = with_records(&world).await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     let v1 = V1::of(&nodes[0]).await;
-    let jobs = redis_stream(rooms).await;
+    let jobs = redis_stream(handles).await;
 
     // The leader has to find the message that is older than the filter.
-    add(rooms, &jobs, "order", 1).await;
-    filtered(rooms, &jobs, "orders", "order", None).await;
-    filtered(rooms, &jobs, "refunds", "refund", None).await;
+    add(handles, &jobs, "order", 1).await;
+    filtered(handles, &jobs, "orders", "order", None).await;
+    filtered(handles, &jobs, "refunds", "refund", None).await;
     for (seq, subject) in (2..).zip(["click", "order", "refund"]) {
-        add(rooms, &jobs, subject, seq).await;
+        add(handles, &jobs, subject, seq).await;
     }
     v1.until("/v1/cursors/jobs/orders", |cursor| cursor["figures"]["totals"]["received"] == 2).await;
 
     for keep in [1, 0] {
         let trim = TrimRequest { keep: TrimStrategy::Newest(keep), as_of: None, block: 1, limit: None };
-        rooms.queues.delivery().streams().trim(&Permit::node(jobs.clone()), trim).await.unwrap();
+        handles.queues.delivery().streams().trim(&Permit::node(jobs.clone()), trim).await.unwrap();
     }
     let warning = json!(["JetStream consumer orders of jobs has lost 2 messages"]);
     let health = v1.until("/v1/health", |health| column(&health["findings"], "/what") == warning).await;
@@ -200,21 +200,22 @@ async fn health_warns_of_trimmed_messages_that_match_the_filter_but_not_of_a_pur
 async fn a_kafka_group_loses_what_retention_deletes_until_its_offsets_move() {
     let world = World::new(1, 1);
     let nodes = with_records(&world).await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     let v1 = V1::of(&nodes[0]).await;
-    let image = rooms.image();
+    let image = handles.image();
     let topic = image.topic("t").unwrap();
     v1.expect(200, "POST /v1/groups/g/reset", &json!({ "topic": "t", "position": "1" })).await;
 
     let partition = PartitionRef { topic: topic.id, index: PartitionIndex(0) };
-    rooms.log.delete_records(Permit::node(partition), 2).await.unwrap();
+    handles.log.delete_records(Permit::node(partition), 2).await.unwrap();
     v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([0])).await;
     let metrics = async || fetch(nodes[0].addresses().admin, "/metrics").await.2;
     let series = r#"flotilla_consumer_group_lost_records{group="g",topic="t"}"#;
     assert!(!metrics().await.contains(series), "a purge is not a loss");
 
     // Retention proposes this entry.
-    let log = rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
+    let log =
+        handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == topic.partitions[0].group).unwrap();
     assert!(log.propose(vec![Payload::log_start(0, 3)]).await[0].is_ok());
     v1.until("/v1/consumers", |rows| column(rows, "/lost") == json!([1])).await;
     let health = v1.until("/v1/health", |it| column(&it["findings"], "/kind") == json!(["lost_messages"])).await;

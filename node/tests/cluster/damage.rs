@@ -3,8 +3,8 @@
 use model::{GroupId, NodeId, ReplicaId};
 use node::access::Caller;
 use node::base::PartitionRef;
+use node::handles::NodeHandles;
 use node::monitor::Finding;
-use node::rooms::Rooms;
 use node::{Error, Node};
 use storage::engine::sim::{ReadError, SimDisk};
 use tokio::time::timeout;
@@ -43,8 +43,8 @@ fn find_entry(disk: &SimDisk, group: GroupId, text: &str) -> u64 {
     (0..=last).find(has_text).unwrap()
 }
 
-async fn damage_findings(rooms: &Rooms) -> Vec<Finding> {
-    let mut findings = Box::pin(rooms.monitor.health()).await;
+async fn damage_findings(handles: &NodeHandles) -> Vec<Finding> {
+    let mut findings = Box::pin(handles.monitor.health()).await;
     findings.retain(|finding| finding.kind().name == "replica_damaged");
     findings
 }
@@ -55,9 +55,9 @@ impl Fixture {
         for node in 1..=world.expect {
             nodes.push(start_uncached(&world, node).await);
         }
-        let all: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
-        for rooms in &all {
-            ready(rooms).await;
+        let all: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
+        for handles in &all {
+            ready(handles).await;
         }
 
         let partition = topic(&all, "orders", 1, all.len() as i16).await[0];
@@ -72,21 +72,21 @@ impl Fixture {
         fixture
     }
 
-    fn all(&self) -> Vec<&Rooms> {
-        self.nodes.iter().map(Node::rooms).collect()
+    fn all(&self) -> Vec<&NodeHandles> {
+        self.nodes.iter().map(Node::handles).collect()
     }
 
     fn position(&self, node: u32) -> usize {
-        self.nodes.iter().position(|running| running.rooms().node_id().0 == node).unwrap()
+        self.nodes.iter().position(|running| running.handles().node_id().0 == node).unwrap()
     }
 
-    fn rooms(&self, node: u32) -> &Rooms {
-        self.nodes[self.position(node)].rooms()
+    fn handles(&self, node: u32) -> &NodeHandles {
+        self.nodes[self.position(node)].handles()
     }
 
     async fn leader(&self, group: GroupId) -> u32 {
-        let leads = |rooms: &&Rooms| rooms.leader(group).node == Some(rooms.node_id());
-        until("a leader", || async { self.all().into_iter().find(leads).map(|rooms| rooms.node_id().0) }).await
+        let leads = |handles: &&NodeHandles| handles.leader(group).node == Some(handles.node_id());
+        until("a leader", || async { self.all().into_iter().find(leads).map(|handles| handles.node_id().0) }).await
     }
 
     /// Writes the records, and waits until every running replica has synced and applied them.
@@ -94,11 +94,11 @@ impl Fixture {
         for offset in 0..RECORDS {
             append(&self.all(), self.partition, &value(offset)).await;
         }
-        for rooms in self.all() {
-            let raft = rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == self.group).unwrap();
+        for handles in self.all() {
+            let raft = handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == self.group).unwrap();
             eventually("the records are applied", || raft.partition(|log| log.next_offset()) == Some(RECORDS)).await;
             let applied = *raft.applied().borrow();
-            let disk = &self.world.disks[&rooms.node_id().0];
+            let disk = &self.world.disks[&handles.node_id().0];
             eventually("the records are synced", || disk.durable(self.group, applied).is_some()).await;
         }
     }
@@ -110,7 +110,7 @@ impl Fixture {
 
     /// Makes a backup read the replica on `node`, and returns its error.
     async fn failed_backup(&self, node: u32) -> String {
-        let backups = &self.rooms(node).backups;
+        let backups = &self.handles(node).backups;
         let owner = Caller::owner();
         backups.pause(&owner, 1).await.unwrap();
         backups.resume(1).await.unwrap();
@@ -121,15 +121,15 @@ impl Fixture {
 
     /// The replica that the metadata places on `node`, unless the partition's replicas are changing.
     fn replica_on(&self, node: u32) -> Option<ReplicaId> {
-        let image = self.nodes[0].rooms().image();
+        let image = self.nodes[0].handles().image();
         image.placed(self.group).filter(|placed| !placed.is_changing)?.replica_on(NodeId(node))
     }
 
     async fn await_rebuild(&self, node: u32) {
         eventually("the replica is rebuilt", || self.replica_on(node).is_some_and(|id| id.revision() > 1)).await;
         assert!(!self.world.disks[&node].has_bad_rows());
-        ready(self.rooms(node)).await;
-        assert_eq!(self.rooms(node).metrics().raft.actor_restarts.get(), 0);
+        ready(self.handles(node)).await;
+        assert_eq!(self.handles(node).metrics().raft.actor_restarts.get(), 0);
     }
 
     async fn assert_all_records_readable(&self) {
@@ -146,7 +146,7 @@ async fn a_consumer_gets_past_a_bad_sector_and_the_replica_is_rebuilt() {
 
     fixture.assert_all_records_readable().await;
     fixture.await_rebuild(leader).await;
-    assert!(damage_findings(fixture.rooms(leader)).await.is_empty());
+    assert!(damage_findings(fixture.handles(leader)).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +175,7 @@ async fn a_node_starts_with_damage_at_the_end_of_a_log_and_rebuilds_that_replica
     let returned = start_uncached(&fixture.world, 3).await;
     fixture.nodes.push(returned);
     eventually("the replica is rebuilt", || fixture.replica_on(3).is_some_and(|id| id.revision() > 1)).await;
-    ready(fixture.rooms(3)).await;
+    ready(fixture.handles(3)).await;
     assert!(!fixture.world.disks[&3].has_bad_rows());
     fixture.assert_all_records_readable().await;
 }
@@ -192,9 +192,9 @@ async fn a_damaged_replica_stays_in_service_while_the_majority_needs_it() {
 
     fixture.assert_all_records_readable().await;
     append(&fixture.all(), fixture.partition, "needs both replicas").await;
-    let findings = damage_findings(fixture.rooms(intact)).await;
+    let findings = damage_findings(fixture.handles(intact)).await;
     assert_eq!(findings.iter().map(Finding::node).collect::<Vec<_>>(), [Some(leader)]);
-    assert_eq!(fixture.rooms(leader).cluster.replicas().count_quarantined(), 0);
+    assert_eq!(fixture.handles(leader).cluster.replicas().count_quarantined(), 0);
 
     let returned = start_uncached(&fixture.world, absent).await;
     fixture.nodes.push(returned);
@@ -218,25 +218,25 @@ async fn two_replicas_that_backups_find_damaged_at_different_places_are_both_reb
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_sole_replica_is_reported_and_serves_what_it_can_read() {
     let fixture = Fixture::filled(1).await;
-    let rooms = fixture.rooms(1);
+    let handles = fixture.handles(1);
     // This read ends at the log's end, so that the next one can begin there.
     fixture.assert_all_records_readable().await;
     fixture.add_bad_sector(1, 20);
-    assert!(rooms.log.read(read_request(fixture.partition, 0)).await.is_err());
+    assert!(handles.log.read(read_request(fixture.partition, 0)).await.is_err());
 
-    let findings = damage_findings(rooms).await;
+    let findings = damage_findings(handles).await;
     assert_eq!(findings.len(), 1, "{findings:?}");
     let text = findings[0].to_string();
     for part in ["node 1", "orders-0", "(os error 5)", "keep this data directory"] {
         assert!(text.contains(part), "{text}");
     }
-    Box::pin(rooms.monitor.show_health()).await;
-    assert!(rooms.metrics().encode().contains("flotilla_findings{kind=\"replica_damaged\",severity=\"problem\"} 1"));
+    Box::pin(handles.monitor.show_health()).await;
+    assert!(handles.metrics().encode().contains("flotilla_findings{kind=\"replica_damaged\",severity=\"problem\"} 1"));
 
-    append(&[rooms], fixture.partition, "later").await;
-    let read = rooms.log.read(read_request(fixture.partition, RECORDS)).await.unwrap();
+    append(&[handles], fixture.partition, "later").await;
+    let read = handles.log.read(read_request(fixture.partition, RECORDS)).await.unwrap();
     assert_eq!(read.batches.len(), 1);
-    assert!(rooms.cluster.health().readiness().ready);
+    assert!(handles.cluster.health().readiness().ready);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,7 +246,7 @@ async fn errors_that_say_nothing_about_the_data_are_not_reported() {
     for (count, error) in [(1, ReadError::Io), (5, ReadError::TooManyOpenFiles)] {
         disk.fail_next_reads(count, error);
         fixture.assert_all_records_readable().await;
-        assert!(damage_findings(fixture.rooms(1)).await.is_empty(), "{error:?}");
+        assert!(damage_findings(fixture.handles(1)).await.is_empty(), "{error:?}");
     }
 }
 
@@ -256,7 +256,7 @@ async fn an_unreadable_disk_stops_its_node_and_keeps_its_replicas() {
     let leader = fixture.leader(fixture.group).await;
     let disk = fixture.world.disks[&leader].clone();
     disk.set_unreadable(true);
-    assert!(fixture.rooms(leader).log.read(read_request(fixture.partition, 0)).await.is_err());
+    assert!(fixture.handles(leader).log.read(read_request(fixture.partition, 0)).await.is_err());
 
     let position = fixture.position(leader);
     let running = Box::pin(fixture.nodes.remove(position).run_until(std::future::pending()));
@@ -266,7 +266,7 @@ async fn an_unreadable_disk_stops_its_node_and_keeps_its_replicas() {
 
     disk.set_unreadable(false);
     let returned = start_uncached(&fixture.world, leader).await;
-    ready(returned.rooms()).await;
+    ready(returned.handles()).await;
     assert_eq!(fixture.replica_on(leader), Some(ReplicaId::new(NodeId(leader), 1)));
 }
 
@@ -279,8 +279,8 @@ async fn a_damaged_controller_log_is_rewritten_when_a_joining_node_needs_it() {
 
     fixture.world.expect = 1;
     let joined = start_uncached(&fixture.world, 4).await;
-    ready(joined.rooms()).await;
+    ready(joined.handles()).await;
     eventually("the damaged entry is purged", || !disk.has_bad_rows()).await;
-    until("no finding", || async { damage_findings(joined.rooms()).await.is_empty().then_some(()) }).await;
-    assert_eq!(fixture.rooms(leader).metrics().raft.actor_restarts.get(), 0);
+    until("no finding", || async { damage_findings(joined.handles()).await.is_empty().then_some(()) }).await;
+    assert_eq!(fixture.handles(leader).metrics().raft.actor_restarts.get(), 0);
 }

@@ -10,7 +10,7 @@ use model::coordinator::{self, Commit, Offset, Who};
 use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use node::Node;
 use node::access::Permit;
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 use storage::engine::sim::SimDisk;
@@ -27,12 +27,12 @@ const MARK: &str = "marked-0";
 /// Also returns the shard of `g`.
 async fn marked_cluster(world: &World) -> (Vec<Node>, GroupId) {
     let nodes = world.found().await;
-    let rooms: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    let handles: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
     let add = TopologyCommand { vhost: MARK.to_owned(), change: TopologyChange::AddVhost };
-    rooms[0].cluster.metadata().control(Permit::node(Command::Topology(Box::new(add)))).await.unwrap();
-    commit(&rooms, topic(&rooms, "t", 1, 3).await[0].topic).await;
+    handles[0].cluster.metadata().control(Permit::node(Command::Topology(Box::new(add)))).await.unwrap();
+    commit(&handles, topic(&handles, "t", 1, 3).await[0].topic).await;
 
-    let image = rooms[0].image();
+    let image = handles[0].image();
     let (offsets, index) = image.shard_of("g").unwrap();
     let shard = image.topic_by_id(offsets).unwrap().partition(index).unwrap().group;
     for (disk, group) in world.disks.values().flat_map(|disk| [(disk, GroupId::CONTROLLER), (disk, shard)]) {
@@ -41,7 +41,7 @@ async fn marked_cluster(world: &World) -> (Vec<Node>, GroupId) {
     (nodes, shard)
 }
 
-async fn commit(nodes: &[&Rooms], topic: TopicId) {
+async fn commit(nodes: &[&NodeHandles], topic: TopicId) {
     let topic_partition = TopicPartition { topic, partition: PartitionIndex(0) };
     let metadata = MARK.to_owned();
     let offset =
@@ -72,10 +72,10 @@ fn find_mark(disk: &SimDisk, group: GroupId) -> Option<(u64, usize)> {
 }
 
 /// Compares until one round covers `pairs` pairs of replicas.
-async fn compare(rooms: &Rooms, pairs: usize) {
+async fn compare(handles: &NodeHandles, pairs: usize) {
     let until = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let compared = rooms.cluster.digests().compare_once().await;
+        let compared = handles.cluster.digests().compare_once().await;
         if compared == pairs {
             return;
         }
@@ -85,12 +85,12 @@ async fn compare(rooms: &Rooms, pairs: usize) {
 }
 
 /// The number of groups that have digests: the controller and the shards.
-fn groups(rooms: &Rooms) -> usize {
-    1 + rooms.image().topic("__consumer_offsets").unwrap().partitions.len()
+fn groups(handles: &NodeHandles) -> usize {
+    1 + handles.image().topic("__consumer_offsets").unwrap().partitions.len()
 }
 
-fn named(rooms: &Rooms) -> Vec<(GroupId, [u32; 2])> {
-    rooms.cluster.digests().differences().iter().map(|found| (found.group, found.nodes.map(|node| node.0))).collect()
+fn named(handles: &NodeHandles) -> Vec<(GroupId, [u32; 2])> {
+    handles.cluster.digests().differences().iter().map(|found| (found.group, found.nodes.map(|node| node.0))).collect()
 }
 
 /// Restarts node 3 with another mark in its log of `group`, and checks that every node names the difference.
@@ -101,8 +101,8 @@ async fn differ(world: &World, nodes: &mut Vec<Node>, group: GroupId) {
     nodes.push(world.start(3).await);
 
     for node in nodes.iter() {
-        eventually("the node names both pairs", || named(node.rooms()) == [(group, [1, 3]), (group, [2, 3])]).await;
-        assert!(node.rooms().cluster.digests().differences().iter().all(|found| found.index >= index));
+        eventually("the node names both pairs", || named(node.handles()) == [(group, [1, 3]), (group, [2, 3])]).await;
+        assert!(node.handles().cluster.digests().differences().iter().all(|found| found.index >= index));
     }
 }
 
@@ -113,7 +113,7 @@ async fn controllers_that_differ_are_named_and_kept_until_an_operator_empties_on
     differ(&world, &mut nodes, GroupId::CONTROLLER).await;
 
     let admin = nodes[0].addresses().admin;
-    let index = nodes[0].rooms().cluster.digests().differences()[0].index;
+    let index = nodes[0].handles().cluster.digests().differences()[0].index;
     let cluster: Value = serde_json::from_str(&fetch(admin, "/v1/cluster").await.2).unwrap();
     let group = GroupId::CONTROLLER.0;
     assert_eq!(
@@ -134,17 +134,17 @@ async fn controllers_that_differ_are_named_and_kept_until_an_operator_empties_on
         "{printed}"
     );
 
-    let odd = nodes[2].rooms();
+    let odd = nodes[2].handles();
     ready(odd).await;
     assert!(odd.image().topology.vhost("marked-1").is_some(), "node 3 keeps what it has");
 
     nodes.pop().unwrap().stop().await;
-    compare(nodes[0].rooms(), groups(nodes[0].rooms())).await;
-    assert_eq!(named(nodes[0].rooms()).len(), 2, "silence does not end a difference");
+    compare(nodes[0].handles(), groups(nodes[0].handles())).await;
+    assert_eq!(named(nodes[0].handles()).len(), 2, "silence does not end a difference");
 
     world.disks[&3].wipe();
     let _refilled = world.start(3).await;
-    eventually("the difference is gone", || named(nodes[0].rooms()).is_empty()).await;
+    eventually("the difference is gone", || named(nodes[0].handles()).is_empty()).await;
     assert!(!fetch(admin, "/metrics").await.2.contains("flotilla_replicas_differ_at_index{"));
 }
 
@@ -154,7 +154,7 @@ async fn shards_that_differ_are_named_and_kept() {
     let (mut nodes, shard) = marked_cluster(&world).await;
     differ(&world, &mut nodes, shard).await;
 
-    let odd = nodes[2].rooms();
+    let odd = nodes[2].handles();
     ready(odd).await;
     let (_, index) = odd.image().shard_of("g").unwrap();
     assert_eq!(odd.cluster.digests().differences()[0].name, format!("__consumer_offsets-{index}"));
@@ -168,7 +168,7 @@ async fn shards_that_differ_are_named_and_kept() {
 async fn a_controller_with_entries_that_its_leader_lacks_is_named() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
-    let odd = if nodes[0].rooms().controller() == Some(NodeId(3)) { 2 } else { 3 };
+    let odd = if nodes[0].handles().controller() == Some(NodeId(3)) { 2 } else { 3 };
     nodes.remove(odd as usize - 1).stop().await;
 
     // The others have lost 100 committed entries, as if they were put back to old copies.
@@ -185,9 +185,9 @@ async fn a_controller_with_entries_that_its_leader_lacks_is_named() {
     drop((writer, reader));
 
     let _odd = world.start(odd).await;
-    let rooms = nodes[0].rooms();
-    eventually("the fork is named", || !named(rooms).is_empty()).await;
-    let found = &rooms.cluster.digests().differences()[0];
+    let handles = nodes[0].handles();
+    eventually("the fork is named", || !named(handles).is_empty()).await;
+    let found = &handles.cluster.digests().differences()[0];
     assert!(found.group == group && found.nodes.contains(&NodeId(odd)) && found.index < last + 100, "{found:?}");
 }
 
@@ -196,17 +196,17 @@ async fn equal_replicas_are_not_named_before_during_or_after_an_upgrade() {
     let mut world = World::new(3, 3);
     world.formats.insert(3, Formats { storage: 3, ..Formats::PREVIOUS });
     let (mut nodes, _) = marked_cluster(&world).await;
-    let groups = groups(nodes[0].rooms());
-    compare(nodes[0].rooms(), 3 * groups).await;
+    let groups = groups(nodes[0].handles());
+    compare(nodes[0].handles(), 3 * groups).await;
 
     nodes.pop().unwrap().stop().await;
     world.formats.clear();
     nodes.push(world.start(3).await);
-    compare(nodes[0].rooms(), 3 * groups).await;
+    compare(nodes[0].handles(), 3 * groups).await;
 
-    nodes[0].rooms().cluster.metadata().clone().begin_storage(Formats::OURS.storage).await;
+    nodes[0].handles().cluster.metadata().clone().begin_storage(Formats::OURS.storage).await;
     for node in &nodes {
-        compare(node.rooms(), 3 * groups).await;
-        assert_eq!(named(node.rooms()), []);
+        compare(node.handles(), 3 * groups).await;
+        assert_eq!(named(node.handles()), []);
     }
 }

@@ -3,8 +3,8 @@ use model::controller::OperationState;
 use model::{NodeId, PartitionIndex};
 use node::Node;
 use node::cluster::NotBegun;
+use node::handles::NodeHandles;
 use node::monitor::Finding;
-use node::rooms::Rooms;
 
 use crate::cluster::operations::{finished, join_fourth, move_unchecked, nodes_of, operating};
 use crate::cluster::world::{World, append, eventually, read_all, topic};
@@ -16,7 +16,7 @@ const FREE_BYTES: u64 = 300 << 20;
 async fn a_plan_that_does_not_fit_is_rejected_with_the_figures() {
     let world = World::new(4, 3);
     let nodes = world.found().await;
-    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
     topic(&brokers, "t", 4, 3).await;
     world.disks[&4].set_capacity(FREE_BYTES);
     let _fourth = join_fourth(&world, &nodes).await;
@@ -39,19 +39,19 @@ async fn a_plan_that_does_not_fit_is_rejected_with_the_figures() {
 async fn a_copy_waits_for_space_can_be_cancelled_and_continues_when_space_is_freed() {
     let world = World::new(4, 3);
     let nodes = world.found().await;
-    let brokers: Vec<&Rooms> = nodes.iter().map(Node::rooms).collect();
+    let brokers: Vec<&NodeHandles> = nodes.iter().map(Node::handles).collect();
     let partition = topic(&brokers, "t", 1, 3).await[0];
     append(&brokers, partition, "before").await;
     world.disks[&4].set_capacity(FREE_BYTES);
     let fourth = join_fourth(&world, &nodes).await;
-    let rooms = brokers[0];
-    let group = rooms.image().topic("t").unwrap().partitions[0].group;
-    let waits = |id: u64| rooms.image().operations[&id].note == "waiting because node 4 has too little disk space";
+    let handles = brokers[0];
+    let group = handles.image().topic("t").unwrap().partitions[0].group;
+    let waits = |id: u64| handles.image().operations[&id].note == "waiting because node 4 has too little disk space";
 
-    let id = move_unchecked(rooms).await;
+    let id = move_unchecked(handles).await;
     eventually("the note names the disk", || waits(id)).await;
-    eventually("node 1 knows", || rooms.disk_spaces().get(&NodeId(4)).is_some_and(|disk| disk.is_waiting)).await;
-    let health = rooms.monitor.health().await;
+    eventually("node 1 knows", || handles.disk_spaces().get(&NodeId(4)).is_some_and(|disk| disk.is_waiting)).await;
+    let health = handles.monitor.health().await;
     assert!(health.iter().any(|finding| matches!(finding, Finding::CopyWaiting { node: 4, .. })), "{health:?}");
     assert!(world.disks[&4].durable_last(group).is_none());
     append(&brokers, partition, "meanwhile").await;
@@ -59,17 +59,17 @@ async fn a_copy_waits_for_space_can_be_cancelled_and_continues_when_space_is_fre
     // The node starts with its full disk, and follows the controller.
     fourth.kill().await;
     let fourth = join_fourth(&world, &nodes).await;
-    operating(&rooms.cluster).steer(id, OperationState::Cancelled).await.unwrap();
-    eventually("the move is reverted", || !rooms.image().is_used(NodeId(4))).await;
+    operating(&handles.cluster).steer(id, OperationState::Cancelled).await.unwrap();
+    eventually("the move is reverted", || !handles.image().is_used(NodeId(4))).await;
     eventually("the replica is dropped", || {
-        fourth.rooms().cluster.replicas().rafts().iter().all(|raft| raft.id() != group)
+        fourth.handles().cluster.replicas().rafts().iter().all(|raft| raft.id() != group)
     })
     .await;
 
-    let id = move_unchecked(rooms).await;
+    let id = move_unchecked(handles).await;
     eventually("the next move waits too", || waits(id)).await;
     world.disks[&4].free();
-    finished(rooms, id).await;
-    assert_eq!(nodes_of(rooms, "t", 0)[2], 4);
+    finished(handles, id).await;
+    assert_eq!(nodes_of(handles, "t", 0)[2], 4);
     assert_eq!(read_all(&brokers, partition).await.len(), 2);
 }

@@ -13,20 +13,20 @@ use storage::engine::sim::SimDisk;
 async fn a_node_alone_is_a_cluster_that_lasts() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
-    let cluster = node.rooms().cluster_id();
-    let partitions = topic(&[node.rooms()], "orders", 2, 1).await;
+    ready(node.handles()).await;
+    let cluster = node.handles().cluster_id();
+    let partitions = topic(&[node.handles()], "orders", 2, 1).await;
     for value in ["a", "b", "c"] {
-        append(&[node.rooms()], partitions[1], value).await;
+        append(&[node.handles()], partitions[1], value).await;
     }
     node.stop().await;
     world.disks[&1].crash(0);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
-    assert_eq!(node.rooms().cluster_id(), cluster);
+    ready(node.handles()).await;
+    assert_eq!(node.handles().cluster_id(), cluster);
     let expected: Vec<_> = (0..).zip(["a", "b", "c"].map(String::from)).collect();
-    assert_eq!(read_all(&[node.rooms()], partitions[1]).await, expected);
-    assert_eq!(append(&[node.rooms()], partitions[1], "d").await.base_offset, 3);
+    assert_eq!(read_all(&[node.handles()], partitions[1]).await, expected);
+    assert_eq!(append(&[node.handles()], partitions[1], "d").await.base_offset, 3);
     node.stop().await;
 }
 
@@ -34,8 +34,8 @@ async fn a_node_alone_is_a_cluster_that_lasts() {
 async fn three_founders_agree_and_spread_leaders() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
-    let clusters: BTreeSet<_> = brokers.iter().map(|rooms| rooms.cluster_id()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
+    let clusters: BTreeSet<_> = brokers.iter().map(|handles| handles.cluster_id()).collect();
     assert_eq!(clusters.len(), 1);
     eventually("all are known", || brokers[0].image().nodes.len() == 3).await;
     assert_eq!(brokers[0].image().cluster_id, brokers[0].cluster_id());
@@ -55,7 +55,7 @@ async fn three_founders_agree_and_spread_leaders() {
 async fn all_nodes_restart_and_nothing_is_lost() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     let partition = topic(&brokers, "kept", 1, 3).await[0];
     for value in 0..20 {
         append(&brokers, partition, &value.to_string()).await;
@@ -68,7 +68,7 @@ async fn all_nodes_restart_and_nothing_is_lost() {
         disk.crash(0);
     }
     let nodes = world.found().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     let expected: Vec<_> = (0..20).map(|value| (value, value.to_string())).collect();
     assert_eq!(read_all(&brokers, partition).await, expected);
     for node in nodes {
@@ -81,7 +81,7 @@ async fn all_nodes_restart_and_nothing_is_lost() {
 async fn a_disk_says_whether_its_node_stopped_in_order() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     for partition in topic(&brokers, "led", 6, 3).await {
         append(&brokers, partition, "a").await;
     }
@@ -106,10 +106,10 @@ async fn all_nodes_change_address_and_the_last_one_finds_the_others() {
     world.move_all();
     let mut nodes = vec![world.start(1).await, world.start(2).await];
     for node in &nodes {
-        ready(node.rooms()).await;
+        ready(node.handles()).await;
     }
     nodes.push(world.start(3).await);
-    ready(nodes[2].rooms()).await;
+    ready(nodes[2].handles()).await;
     for node in nodes {
         node.stop().await;
     }
@@ -120,10 +120,10 @@ async fn a_later_node_joins_and_hosts_new_topics() {
     let world = World::new(4, 3);
     let mut nodes = world.found().await;
     let fourth = world.start(4).await;
-    ready(fourth.rooms()).await;
-    assert_eq!(fourth.rooms().cluster_id(), nodes[0].rooms().cluster_id());
+    ready(fourth.handles()).await;
+    assert_eq!(fourth.handles().cluster_id(), nodes[0].handles().cluster_id());
     nodes.push(fourth);
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     eventually("the controller has taken it in as a learner", || {
         let controller = brokers[3]
             .cluster
@@ -151,7 +151,7 @@ async fn alone(world: &World) -> Node {
     let mut config = world.config(1);
     config.seeds.clear();
     let first = world.start_with(config).await.unwrap();
-    ready(first.rooms()).await;
+    ready(first.handles()).await;
     first
 }
 
@@ -159,18 +159,18 @@ async fn alone(world: &World) -> Node {
 async fn a_second_node_that_was_only_tried_out_takes_nothing_with_it() {
     let mut world = World::new(2, 1);
     let first = alone(&world).await;
-    let partition = topic(&[first.rooms()], "earlier", 1, 1).await[0];
-    first.rooms().groups.coordinator("group").await.unwrap();
+    let partition = topic(&[first.handles()], "earlier", 1, 1).await[0];
+    first.handles().groups.coordinator("group").await.unwrap();
     world.seeds = vec![1];
     let second = world.start(2).await;
-    ready(second.rooms()).await;
+    ready(second.handles()).await;
     // Long enough that the cluster could have made the node a voter and assigned it replicas.
     tokio::time::sleep(Duration::from_secs(4)).await;
     second.kill().await;
     first.stop().await;
     let first = alone(&world).await;
-    first.rooms().groups.coordinator("group").await.unwrap();
-    append(&[first.rooms()], partition, "x").await;
+    first.handles().groups.coordinator("group").await.unwrap();
+    append(&[first.handles()], partition, "x").await;
     first.stop().await;
 }
 
@@ -178,15 +178,15 @@ async fn a_second_node_that_was_only_tried_out_takes_nothing_with_it() {
 async fn one_node_grows_to_three_controller_voters_and_replicas_of_shards() {
     let mut world = World::new(3, 1);
     let first = alone(&world).await;
-    first.rooms().groups.coordinator("group").await.unwrap();
+    first.handles().groups.coordinator("group").await.unwrap();
     world.seeds = vec![1];
     let (second, third) = (world.start(2).await, world.start(3).await);
     for node in [&second, &third] {
-        ready(node.rooms()).await;
+        ready(node.handles()).await;
     }
     eventually("three voters", || {
         first
-            .rooms()
+            .handles()
             .cluster
             .replicas()
             .groups()
@@ -195,19 +195,19 @@ async fn one_node_grows_to_three_controller_voters_and_replicas_of_shards() {
     })
     .await;
     eventually("each shard is on all three", || {
-        let image = first.rooms().image();
+        let image = first.handles().image();
         let shards = &image.topic("__consumer_offsets").unwrap().partitions;
         shards.iter().all(|shard| shard.replicas.len() == 3 && !shard.is_changing)
     })
     .await;
     // The last change passes through a joint membership, in which the first two must both live.
-    topic(&[first.rooms(), second.rooms(), third.rooms()], "settled", 1, 3).await;
+    topic(&[first.handles(), second.handles(), third.handles()], "settled", 1, 3).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     first.stop().await;
-    let brokers = [second.rooms(), third.rooms()];
+    let brokers = [second.handles(), third.handles()];
     let partition = topic(&brokers, "without-the-first", 1, 3).await[0];
     append(&brokers, partition, "x").await;
-    second.rooms().groups.coordinator("group").await.unwrap();
+    second.handles().groups.coordinator("group").await.unwrap();
     second.stop().await;
     third.stop().await;
 }
@@ -217,7 +217,7 @@ async fn a_node_that_lost_its_disk_gets_new_replicas_of_all_it_had() {
     let mut world = World::new(3, 3);
     let mut nodes = world.found().await;
     let partition = {
-        let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+        let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
         let partition = topic(&brokers, "kept", 1, 3).await[0];
         for value in 0..10 {
             append(&brokers, partition, &value.to_string()).await;
@@ -227,18 +227,20 @@ async fn a_node_that_lost_its_disk_gets_new_replicas_of_all_it_had() {
     nodes.remove(2).kill().await;
     world.disks.insert(3, SimDisk::new(99));
     let reborn = world.start(3).await;
-    ready(reborn.rooms()).await;
-    let brokers = [nodes[0].rooms(), nodes[1].rooms(), reborn.rooms()];
-    let placed = |rooms: &node::rooms::Rooms| rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].clone();
-    eventually("the change is finished", || brokers.iter().all(|rooms| !placed(rooms).is_changing)).await;
+    ready(reborn.handles()).await;
+    let brokers = [nodes[0].handles(), nodes[1].handles(), reborn.handles()];
+    let placed = |handles: &node::handles::NodeHandles| {
+        handles.image().topic_by_id(partition.topic).unwrap().partitions[0].clone()
+    };
+    eventually("the change is finished", || brokers.iter().all(|handles| !placed(handles).is_changing)).await;
     let group = placed(brokers[0]).group;
-    let mut members: Vec<_> = brokers.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()).collect();
+    let mut members: Vec<_> = brokers.iter().flat_map(|handles| handles.cluster.replicas().rafts()).collect();
     members.retain(|raft| raft.replica().node().0 == 3);
     assert_eq!(members.len(), 2, "the controller's and the partition's");
     assert!(members.iter().all(|raft| raft.replica().revision() == 2));
     eventually("it votes", || members.iter().all(|raft| raft.status_now().voters.contains(&raft.replica()))).await;
     nodes.remove(0).kill().await;
-    let brokers = [nodes[0].rooms(), reborn.rooms()];
+    let brokers = [nodes[0].handles(), reborn.handles()];
     append(&brokers, partition, "two of three").await;
     assert_eq!(read_all(&brokers, partition).await.len(), 11);
     assert!(world.disks[&3].durable_last(group).is_some());
@@ -248,16 +250,16 @@ async fn a_node_that_lost_its_disk_gets_new_replicas_of_all_it_had() {
 async fn a_wiped_node_that_held_the_only_copy_starts_no_raft_and_says_so() {
     let mut world = World::new(3, 3);
     let mut nodes = world.found().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     topic(&brokers, "single", 3, 1).await;
     nodes.remove(2).stop().await;
     world.disks.insert(3, SimDisk::new(99));
     let wiped = world.start(3).await;
-    let refused = || matches!(&*wiped.rooms().membership().borrow(), Membership::Refused(words) if words.contains("has no majority"));
+    let refused = || matches!(&*wiped.handles().membership().borrow(), Membership::Refused(words) if words.contains("has no majority"));
     eventually("it is refused", refused).await;
-    assert!(!wiped.rooms().cluster.health().readiness().ready);
-    assert!(wiped.rooms().cluster.health().readiness().reason.contains("of topic 'single'"));
-    assert!(wiped.rooms().cluster.replicas().groups().is_empty());
+    assert!(!wiped.handles().cluster.health().readiness().ready);
+    assert!(wiped.handles().cluster.health().readiness().reason.contains("of topic 'single'"));
+    assert!(wiped.handles().cluster.replicas().groups().is_empty());
     wiped.stop().await;
     for node in nodes {
         node.stop().await;
@@ -268,7 +270,7 @@ async fn a_wiped_node_that_held_the_only_copy_starts_no_raft_and_says_so() {
 async fn folders_and_clusters_of_others_are_refused_in_words() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
+    ready(node.handles()).await;
     node.stop().await;
     let mut other_cluster = world.config(1);
     other_cluster.cluster_id = Some("another".to_owned());
@@ -289,12 +291,13 @@ async fn a_node_without_the_secret_is_not_taken_in() {
         nodes.push(world.start_with(with_secret(node, "what all of us know")).await.unwrap());
     }
     for node in &nodes {
-        ready(node.rooms()).await;
+        ready(node.handles()).await;
     }
     let stranger = world.start_with(with_secret(3, "something else")).await.unwrap();
-    eventually("it says why", || stranger.rooms().cluster.health().readiness().reason.contains("cluster.secret")).await;
-    assert!(nodes.iter().all(|node| node.rooms().cluster.nodes().list().len() == 2));
+    eventually("it says why", || stranger.handles().cluster.health().readiness().reason.contains("cluster.secret"))
+        .await;
+    assert!(nodes.iter().all(|node| node.handles().cluster.nodes().list().len() == 2));
     stranger.stop().await;
     let third = world.start_with(with_secret(3, "what all of us know")).await.unwrap();
-    ready(third.rooms()).await;
+    ready(third.handles()).await;
 }

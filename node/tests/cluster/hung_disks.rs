@@ -24,15 +24,15 @@ async fn start(world: &World) -> (PartitionRef, Node, Vec<Node>) {
         config.limits.peer_append_bytes = 8 << 20;
         nodes.push(world.start_with(config).await.unwrap());
     }
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
-    for rooms in &brokers {
-        ready(rooms).await;
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
+    for handles in &brokers {
+        ready(handles).await;
     }
 
     let partition = topic(&brokers, "orders", 1, 3).await[0];
     append(&brokers, partition, "first").await;
     let group = brokers[0].image().topic_by_id(partition.topic).unwrap().partitions[0].group;
-    let position = brokers.iter().position(|rooms| rooms.leader(group).node == Some(rooms.node_id())).unwrap();
+    let position = brokers.iter().position(|handles| handles.leader(group).node == Some(handles.node_id())).unwrap();
     let leader = nodes.remove(position);
     (partition, leader, nodes)
 }
@@ -45,19 +45,19 @@ fn patient_request(partition: PartitionRef, value: &str) -> AppendRequest {
 async fn a_leader_with_a_hung_disk_stops_at_the_limit_of_its_queue_and_redirects_the_producer() {
     let world = World::new(3, 3);
     let (partition, leader, followers) = start(&world).await;
-    world.disks[&leader.rooms().node_id().0].set_sync_min(FOREVER);
+    world.disks[&leader.handles().node_id().0].set_sync_min(FOREVER);
 
     let value = "x".repeat(512 << 10);
     let mut accepted_bytes = 0;
     let error = loop {
-        match leader.rooms().log.append(patient_request(partition, &value)).await {
+        match leader.handles().log.append(patient_request(partition, &value)).await {
             Ok(_) => accepted_bytes += value.len(),
             Err(error) => break error,
         }
         assert!(accepted_bytes <= 17 << 20, "the disk's queue has no limit");
     };
     assert!(matches!(error, Error::NotLeader { .. }), "{error}");
-    append(&[followers[0].rooms(), followers[1].rooms()], partition, "last").await;
+    append(&[followers[0].handles(), followers[1].handles()], partition, "last").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,10 +65,10 @@ async fn a_proposed_append_is_answered_when_the_quorum_does_not_return() {
     let world = World::new(3, 3);
     let (partition, leader, followers) = start(&world).await;
     for follower in &followers {
-        world.disks[&follower.rooms().node_id().0].set_sync_min(FOREVER);
+        world.disks[&follower.handles().node_id().0].set_sync_min(FOREVER);
     }
 
-    let mut appending = leader.rooms().log.append(patient_request(partition, "undecided"));
+    let mut appending = leader.handles().log.append(patient_request(partition, "undecided"));
     assert!(timeout(Duration::from_millis(200), &mut appending).await.is_err());
     for follower in followers {
         follower.kill().await;
@@ -87,23 +87,23 @@ async fn listed_brokers(node: &Node) -> Vec<u32> {
 async fn a_node_that_is_out_of_service_loses_its_exclusive_queues_and_leaves_the_kafka_metadata() {
     let world = World::new(3, 3);
     let (partition, healthy, followers) = start(&world).await;
-    let failing = followers[0].rooms();
-    for (rooms, name) in [(failing, "orphaned"), (healthy.rooms(), "kept")] {
-        let spec = QueueSpec { exclusive: Some(rooms.queues.topology().owner(1)), ..QueueSpec::default() };
-        rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap();
+    let failing = followers[0].handles();
+    for (handles, name) in [(failing, "orphaned"), (healthy.handles(), "kept")] {
+        let spec = QueueSpec { exclusive: Some(handles.queues.topology().owner(1)), ..QueueSpec::default() };
+        handles.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap();
     }
-    let exists = |name: &str| healthy.rooms().queues.topology().queue(DEFAULT_VHOST, name).is_some();
+    let exists = |name: &str| healthy.handles().queues.topology().queue(DEFAULT_VHOST, name).is_some();
     assert!(exists("orphaned"));
     assert_eq!(listed_brokers(&healthy).await, [1, 2, 3]);
 
     world.disks[&failing.node_id().0].set_sync_min(FOREVER);
-    append(&[healthy.rooms(), followers[1].rooms(), failing], partition, "hangs on one disk").await;
+    append(&[healthy.handles(), followers[1].handles(), failing], partition, "hangs on one disk").await;
     eventually("the failed node's queue is deleted", || !exists("orphaned")).await;
     assert!(failing.verdicts().own().disconnects_clients, "the queue was deleted while its client was connected");
 
     let others: Vec<u32> = (1..=3).filter(|id| *id != failing.node_id().0).collect();
     until("metadata without the failed node", || async { (listed_brokers(&healthy).await == others).then_some(()) })
         .await;
-    assert!(healthy.rooms().is_alive(failing.node_id()), "the failed node must still send heartbeats");
+    assert!(healthy.handles().is_alive(failing.node_id()), "the failed node must still send heartbeats");
     assert!(exists("kept"));
 }

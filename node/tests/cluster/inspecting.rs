@@ -8,11 +8,11 @@ use crate::cluster::world::{World, append, topic};
 /// A topic `t` whose partition 0 holds a0 to a4, and whose partition 1 holds b0 to b2. Each has one replica.
 pub async fn with_records(world: &World) -> Vec<Node> {
     let nodes = world.found().await;
-    let rooms: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
-    let partitions = topic(&rooms, "t", 2, 1).await;
+    let handles: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
+    let partitions = topic(&handles, "t", 2, 1).await;
     for (partition, prefix, count) in [(partitions[0], "a", 5), (partitions[1], "b", 3)] {
         for offset in 0..count {
-            append(&rooms, partition, &format!("{prefix}{offset}")).await;
+            append(&handles, partition, &format!("{prefix}{offset}")).await;
         }
     }
     nodes

@@ -6,17 +6,17 @@ use model::mirror::MirrorChange;
 use model::record::BatchKind::{Data, Marker};
 use model::stream::{IdRefusal, UnmetCondition};
 use node::base::{Error, PartitionRef};
+use node::handles::NodeHandles;
 use node::mirrors::{self, MirrorError, MirrorStatus, MirrorStep, PlacedBatch};
-use node::rooms::Rooms;
 use wire::kafka::Batch;
 
 use crate::cluster::world::{World, append, batch, read_request, request, topic};
 
 const START: i64 = 5 << 32;
 
-async fn send(rooms: &Rooms, partition: PartitionRef, step: MirrorStep) -> Result<MirrorStatus, MirrorError> {
+async fn send(handles: &NodeHandles, partition: PartitionRef, step: MirrorStep) -> Result<MirrorStatus, MirrorError> {
     for _ in 0..500 {
-        match mirrors::send(&rooms.log, partition, step.clone()).await {
+        match mirrors::send(&handles.log, partition, step.clone()).await {
             Err(MirrorError::Unavailable(_)) => tokio::time::sleep(Duration::from_millis(20)).await,
             outcome => return outcome,
         }
@@ -32,7 +32,7 @@ fn placed(offset: i64) -> PlacedBatch {
 async fn any_node_fills_a_mirror_that_rejects_producers_until_it_opens() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
-    let all = Vec::from_iter(nodes.iter().map(|node| node.rooms()));
+    let all = Vec::from_iter(nodes.iter().map(|node| node.handles()));
     let partition = topic(&all, "orders", 1, 1).await[0];
     let change = |change| MirrorStep::Change { epoch: 1, change };
     let end = START + 2_000;
@@ -46,13 +46,13 @@ async fn any_node_fills_a_mirror_that_rejects_producers_until_it_opens() {
     assert!(matches!(rejected, Err(MirrorError::InvalidBatch { offset: START, .. })), "{rejected:?}");
 
     // The step needs two entries, and every node repeats it.
-    for rooms in &all {
+    for handles in &all {
         let batches = (1..=600).map(|number| placed(START + 2 * number)).collect();
-        let status = send(rooms, partition, copy(batches)).await.unwrap();
+        let status = send(handles, partition, copy(batches)).await.unwrap();
         assert_eq!((status.start, status.end), (START, end));
     }
     let produced =
-        join_all(all.iter().map(|rooms| rooms.log.append(request(partition, vec![batch(&["early"])])))).await;
+        join_all(all.iter().map(|handles| handles.log.append(request(partition, vec![batch(&["early"])])))).await;
     assert!(
         produced.contains(&Err(Error::Rejected(IdRefusal::Unmet(UnmetCondition::Mirrored).into()))),
         "{produced:?}"
@@ -61,7 +61,7 @@ async fn any_node_fills_a_mirror_that_rejects_producers_until_it_opens() {
 
     send(all[0], partition, change(MirrorChange::Open { end, copies_back: true })).await.unwrap();
     assert_eq!(append(&all, partition, "own").await.base_offset, end);
-    let reads = join_all(all.iter().map(|rooms| rooms.log.read(read_request(partition, START + 1_199)))).await;
+    let reads = join_all(all.iter().map(|handles| handles.log.read(read_request(partition, START + 1_199)))).await;
     let batches = reads.into_iter().flatten().flat_map(|read| read.batches);
     let found = Vec::from_iter(batches.map(|batch| (batch.base_offset, batch.kind)));
     assert_eq!(found, [(START + 1_200, Data), (end - 1, Marker), (end, Data)]);

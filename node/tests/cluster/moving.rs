@@ -7,33 +7,38 @@ use model::{NodeId, ReplicaId};
 use node::Node;
 use node::access::Permit;
 use node::base::PartitionRef;
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use tokio::time::sleep;
 
 fn on(nodes: &[u32]) -> Wanted {
     Wanted::On(nodes.iter().copied().map(NodeId).collect())
 }
 
-fn placed(rooms: &Rooms, partition: PartitionRef) -> Partition {
-    rooms.image().topic_by_id(partition.topic).unwrap().partition(partition.index).unwrap().clone()
+fn placed(handles: &NodeHandles, partition: PartitionRef) -> Partition {
+    handles.image().topic_by_id(partition.topic).unwrap().partition(partition.index).unwrap().clone()
 }
 
-fn nodes_of(rooms: &Rooms, partition: PartitionRef) -> Vec<u32> {
-    placed(rooms, partition).nodes().iter().map(|node| node.0).collect()
+fn nodes_of(handles: &NodeHandles, partition: PartitionRef) -> Vec<u32> {
+    placed(handles, partition).nodes().iter().map(|node| node.0).collect()
 }
 
-async fn ask(rooms: &Rooms, partition: PartitionRef, to: Wanted) -> Result<(), Code> {
-    let topic = rooms.image().topic_by_id(partition.topic).unwrap().name.clone();
+async fn ask(handles: &NodeHandles, partition: PartitionRef, to: Wanted) -> Result<(), Code> {
+    let topic = handles.image().topic_by_id(partition.topic).unwrap().name.clone();
     let changes = vec![ReplicaChange { topic, index: partition.index, revision: None, to }];
     let what = Placing::AlterReplicas(AlterReplicas { changes, may_change_count: true });
-    let reply =
-        rooms.cluster.metadata().control(Permit::node(Command::Place { terms: Terms::default(), what })).await.unwrap();
+    let reply = handles
+        .cluster
+        .metadata()
+        .control(Permit::node(Command::Place { terms: Terms::default(), what }))
+        .await
+        .unwrap();
     let Outcome::Each(mut results) = reply.outcome else { panic!("{reply:?}") };
     results.remove(0).map_err(|refusal| refusal.code)
 }
 
-async fn finished(brokers: &[&Rooms], partition: PartitionRef) {
-    eventually("the change is finished", || brokers.iter().all(|rooms| !placed(rooms, partition).is_changing)).await;
+async fn finished(brokers: &[&NodeHandles], partition: PartitionRef) {
+    eventually("the change is finished", || brokers.iter().all(|handles| !placed(handles, partition).is_changing))
+        .await;
 }
 
 /// Three founders and `more` nodes that joined.
@@ -44,13 +49,13 @@ async fn grown(world: &mut World, more: u32) -> Vec<Node> {
         nodes.push(world.start(node).await);
     }
     for node in &nodes {
-        ready(node.rooms()).await;
+        ready(node.handles()).await;
     }
     nodes
 }
 
-fn brokers(nodes: &[Node]) -> Vec<&Rooms> {
-    nodes.iter().map(Node::rooms).collect()
+fn brokers(nodes: &[Node]) -> Vec<&NodeHandles> {
+    nodes.iter().map(Node::handles).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -96,7 +101,7 @@ async fn a_new_replica_is_in_sync_as_soon_as_its_change_is_finished() {
     append(&brokers, partition, "before").await;
     let group = placed(brokers[0], partition).group;
     let old = nodes_of(brokers[0], partition)[0];
-    let leader = brokers.iter().find(|rooms| rooms.node_id() == NodeId(old)).unwrap();
+    let leader = brokers.iter().find(|handles| handles.node_id() == NodeId(old)).unwrap();
     let new = (1..=3).find(|node| *node != old && leader.controller() != Some(NodeId(*node))).unwrap();
 
     world.disks[&new].set_fsync(Duration::from_secs(2), Duration::from_secs(2));
@@ -119,17 +124,17 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
     let mut nodes = grown(&mut world, 2).await;
     let partition = topic(&brokers(&nodes), "moved", 1, 3).await[0];
     append(&brokers(&nodes), partition, "before").await;
-    let group = placed(nodes[0].rooms(), partition).group;
-    assert_eq!(ask(nodes[0].rooms(), partition, Wanted::Before).await, Err(Code::NoReassignmentInProgress));
+    let group = placed(nodes[0].handles(), partition).group;
+    assert_eq!(ask(nodes[0].handles(), partition, Wanted::Before).await, Err(Code::NoReassignmentInProgress));
     nodes.pop().unwrap().kill().await;
     let all = brokers(&nodes);
-    eventually("everybody knows", || all.iter().all(|rooms| !rooms.is_alive(NodeId(5)))).await;
+    eventually("everybody knows", || all.iter().all(|handles| !handles.is_alive(NodeId(5)))).await;
     assert_eq!(ask(all[0], partition, on(&[1, 2, 5])).await, Err(Code::InvalidReplicaAssignment));
 
     // This time the node dies after the reassignment has been requested.
     let fifth = world.start(5).await;
-    ready(fifth.rooms()).await;
-    eventually("everybody knows again", || all.iter().all(|rooms| rooms.is_alive(NodeId(5)))).await;
+    ready(fifth.handles()).await;
+    eventually("everybody knows again", || all.iter().all(|handles| handles.is_alive(NodeId(5)))).await;
     let (asked, ()) = tokio::join!(ask(all[0], partition, on(&[1, 2, 5])), fifth.kill());
     asked.unwrap();
     sleep(Duration::from_secs(1)).await;
@@ -147,9 +152,9 @@ async fn a_change_waits_for_a_dead_node_and_can_be_cancelled_or_replaced() {
 
     // When the node returns, it deletes its leftover replica.
     let fifth = world.start(5).await;
-    ready(fifth.rooms()).await;
+    ready(fifth.handles()).await;
     eventually("the rest is swept up", || world.disks[&5].durable_last(group).is_none()).await;
-    assert!(fifth.rooms().cluster.replicas().rafts().iter().all(|raft| raft.id() != group));
+    assert!(fifth.handles().cluster.replicas().rafts().iter().all(|raft| raft.id() != group));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,17 +174,17 @@ async fn the_next_leader_continues_a_move_and_deleting_the_topic_ends_a_move() {
     append(&all, partition, "two").await;
     assert_eq!(read_all(&all, partition).await.len(), 2);
     let back = world.start(leader.0).await;
-    ready(back.rooms()).await;
+    ready(back.handles()).await;
     eventually("its replica is swept up", || world.disks[&leader.0].durable_last(group).is_none()).await;
 
     let mut everybody = all.clone();
-    everybody.push(back.rooms());
+    everybody.push(back.handles());
     let group = placed(all[0], deleted).group;
     ask(all[0], deleted, on(&[4])).await.unwrap();
     let delete = model::controller::DeleteTopics { topics: vec![model::controller::TopicRef::Name("moved".into())] };
     all[0].cluster.metadata().control(Permit::node(Command::DeleteTopics(delete))).await.unwrap();
     eventually("nobody has it any more", || {
-        everybody.iter().all(|rooms| rooms.cluster.replicas().rafts().iter().all(|raft| raft.id() != group))
+        everybody.iter().all(|handles| handles.cluster.replicas().rafts().iter().all(|raft| raft.id() != group))
             && world.disks.values().all(|disk| disk.durable_last(group).is_none())
     })
     .await;
@@ -191,16 +196,16 @@ async fn every_node_reports_a_partition_whose_rebuild_has_cost_it_the_majority()
     let mut world = World::new(4, 3);
     let mut nodes = grown(&mut world, 1).await;
     let partition = topic(&brokers(&nodes), "t", 1, 3).await[0];
-    ask(nodes[0].rooms(), partition, on(&[2, 3, 4])).await.unwrap();
+    ask(nodes[0].handles(), partition, on(&[2, 3, 4])).await.unwrap();
     finished(&brokers(&nodes), partition).await;
-    let group = placed(nodes[0].rooms(), partition).group;
+    let group = placed(nodes[0].handles(), partition).group;
 
     // Node 1 has no replica, node 2 has the last voter, and node 3 has a new, empty replica.
     nodes.pop().unwrap().kill().await;
-    ask(nodes[0].rooms(), partition, Wanted::Renewed(NodeId(3))).await.unwrap();
-    for rooms in brokers(&nodes) {
-        eventually("the majority is known to be gone", || rooms.is_majority_down(group)).await;
-        let health = rooms.monitor.health().await;
+    ask(nodes[0].handles(), partition, Wanted::Renewed(NodeId(3))).await.unwrap();
+    for handles in brokers(&nodes) {
+        eventually("the majority is known to be gone", || handles.is_majority_down(group)).await;
+        let health = handles.monitor.health().await;
         assert!(health.iter().any(|finding| finding.kind().name == "leaderless"), "{health:?}");
     }
 }

@@ -192,8 +192,8 @@ async fn a_node_that_connects_anew_ends_the_connection_that_it_left_behind() {
 async fn any_bytes_close_the_connection_and_the_node_lives() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
-    let partition = topic(&[node.rooms()], "calm", 1, 1).await[0];
+    ready(node.handles()).await;
+    let partition = topic(&[node.handles()], "calm", 1, 1).await[0];
     let hello = [b"FLTP".as_slice(), &HELLO.to_le_bytes(), &[0xff, 0xff]].concat();
     let noise: [&[u8]; 5] = [b"GET / HTTP/1.1\r\n\r\n", &[0; 64], &[0xff; 4096], &hello, b"FLTP\x09\x00\x00\x00"];
     for bytes in noise {
@@ -204,9 +204,9 @@ async fn any_bytes_close_the_connection_and_the_node_lives() {
         assert!(closed.is_ok(), "the connection stays open");
     }
     let silent = TcpStream::connect(node.addresses().peer).await.unwrap();
-    append(&[node.rooms()], partition, "still here").await;
-    assert_eq!(read_all(&[node.rooms()], partition).await.len(), 1);
+    append(&[node.handles()], partition, "still here").await;
+    assert_eq!(read_all(&[node.handles()], partition).await.len(), 1);
     drop(silent);
-    eventually("it is still ready", || node.rooms().cluster.health().readiness().ready).await;
+    eventually("it is still ready", || node.handles().cluster.health().readiness().ready).await;
     node.stop().await;
 }

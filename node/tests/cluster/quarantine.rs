@@ -23,7 +23,7 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
     let (partition, group, odd) = {
-        let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+        let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
         let partition = topic(&brokers, "odd", 1, 3).await[0];
         for value in 0..5 {
             append(&brokers, partition, &value.to_string()).await;
@@ -38,34 +38,34 @@ async fn a_replica_that_differs_is_named_until_the_others_can_replace_it() {
     };
     nodes.remove(odd as usize - 1).stop().await;
     // The odd node misses this record, so it cannot be elected. As leader it would make the other replicas look wrong.
-    let others: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let others: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     append(&others, partition, "while it is away").await;
     tamper(&world.disks[&odd], group).await;
     // Another node is down, so the odd replica might still be needed and must be kept.
     let gone = nodes.pop().unwrap();
-    let away = gone.rooms().node_id().0;
+    let away = gone.handles().node_id().0;
     gone.stop().await;
     for _restart in 0..2 {
         let node = world.start(odd).await;
-        let rooms = node.rooms();
+        let handles = node.handles();
         eventually("it says what is wrong", || {
-            rooms.cluster.health().readiness().reason.contains("odd-0: quarantined")
+            handles.cluster.health().readiness().reason.contains("odd-0: quarantined")
         })
         .await;
-        assert!(rooms.cluster.health().readiness().reason.contains("keep their nodes running"));
-        eventually("it is counted", || rooms.cluster.replicas().count_quarantined() == 1).await;
-        let reports = rooms.cluster.replicas().groups();
+        assert!(handles.cluster.health().readiness().reason.contains("keep their nodes running"));
+        eventually("it is counted", || handles.cluster.replicas().count_quarantined() == 1).await;
+        let reports = handles.cluster.replicas().groups();
         assert!(reports.iter().any(|report| report.group == group && report.role == "quarantined"), "{reports:?}");
         node.stop().await;
     }
     nodes.push(world.start(away).await);
     let odd = world.start(odd).await;
-    let others: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let others: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     append(&others, partition, "the others go on").await;
     assert_eq!(read_all(&others, partition).await.len(), 7);
-    ready(odd.rooms()).await;
-    eventually("none is left", || odd.rooms().cluster.replicas().count_quarantined() == 0).await;
-    let raft = odd.rooms().cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
+    ready(odd.handles()).await;
+    eventually("none is left", || odd.handles().cluster.replicas().count_quarantined() == 0).await;
+    let raft = odd.handles().cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
     assert_eq!(raft.replica().revision(), 2);
     eventually("it votes again", || raft.status_now().voters.contains(&raft.replica())).await;
 }

@@ -8,8 +8,8 @@ use crate::cluster::world::{World, append, eventually, read_all, ready, topic};
 
 /// The number of quiescent partitions on these nodes: (by the group reports, by the metric).
 fn asleep(nodes: &[Node]) -> (usize, usize) {
-    let of = |node: &Node| node.rooms().cluster.replicas().groups().iter().filter(|group| group.asleep).count();
-    let text = |node: &Node| node.rooms().metrics().encode();
+    let of = |node: &Node| node.handles().cluster.replicas().groups().iter().filter(|group| group.asleep).count();
+    let text = |node: &Node| node.handles().metrics().encode();
     let counted = |node: &Node| {
         let value = text(node).lines().find_map(|line| line.strip_prefix("flotilla_quiescent_groups ")?.parse().ok());
         value.unwrap_or(0)
@@ -27,9 +27,9 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
         nodes.push(world.start_with(config).await.unwrap());
     }
     for node in &nodes {
-        ready(node.rooms()).await;
+        ready(node.handles()).await;
     }
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     let partitions = topic(&brokers, "idle", 6, 3).await;
     eventually("all replicas sleep", || asleep(&nodes) == (18, 18)).await;
     for (place, partition) in partitions.iter().enumerate() {
@@ -38,7 +38,7 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
     eventually("all sleep again", || asleep(&nodes) == (18, 18)).await;
     let gone = nodes.remove(0);
     gone.kill().await;
-    let brokers: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
+    let brokers: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
     for (place, partition) in partitions.iter().enumerate() {
         append(&brokers, *partition, &format!("second of {place}")).await;
         let expected = ["first", "second"].map(|word| format!("{word} of {place}"));
@@ -47,7 +47,7 @@ async fn idle_partitions_sleep_wake_for_an_append_and_survive_their_leader() {
     }
     eventually("the two that are left sleep", || asleep(&nodes).0 == 12).await;
     nodes.push(world.start(1).await);
-    ready(nodes[2].rooms()).await;
+    ready(nodes[2].handles()).await;
     eventually("all three sleep", || asleep(&nodes).0 == 18).await;
 }
 
@@ -57,7 +57,7 @@ async fn a_single_node_counts_all_its_sleeping_partitions() {
     let mut config = world.config(1);
     config.raft.quiesce_after = Duration::from_millis(300);
     let nodes = [world.start_with(config).await.unwrap()];
-    ready(nodes[0].rooms()).await;
-    topic(&[nodes[0].rooms()], "idle", 2, 1).await;
+    ready(nodes[0].handles()).await;
+    topic(&[nodes[0].handles()], "idle", 2, 1).await;
     eventually("both sleep", || asleep(&nodes) == (2, 2)).await;
 }

@@ -21,8 +21,8 @@ use node::client::{Client, Member};
 use node::cluster::random_topic_id;
 use node::config::Secret;
 use node::groups::{InitProducer, ProducerCall};
+use node::handles::NodeHandles;
 use node::log::AppendRequest;
-use node::rooms::Rooms;
 use node::rpc::recovery::RecoveryStep;
 use node::rpc::requests::TakeRecoveryStep;
 use node::seams::formats::Formats;
@@ -40,13 +40,13 @@ use crate::queues::{Consumer, declare, numbers, publish, texts};
 const RECOVER: &str = "POST /v1/cluster/recover";
 const TRANSACTION: &str = "till";
 
-fn replica(rooms: &Rooms, group: GroupId) -> Option<raft::Group> {
-    rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group)
+fn replica(handles: &NodeHandles, group: GroupId) -> Option<raft::Group> {
+    handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group)
 }
 
 /// The index and the placement of the shard that coordinates a group or a transactional id.
-fn shard_of(rooms: &Rooms, id: &str) -> (PartitionIndex, Partition) {
-    let image = rooms.image();
+fn shard_of(handles: &NodeHandles, id: &str) -> (PartitionIndex, Partition) {
+    let image = handles.image();
     let (topic, index) = image.shard_of(id).unwrap();
     (index, image.topic_by_id(topic).unwrap().partition(index).unwrap().clone())
 }
@@ -72,7 +72,7 @@ impl Scene {
                 scene.all_ready().await;
             }
         }
-        eventually("all nodes know each other", || scene.all(|rooms| rooms.image().nodes.len() == count)).await;
+        eventually("all nodes know each other", || scene.all(|handles| handles.image().nodes.len() == count)).await;
         scene
     }
 
@@ -90,17 +90,17 @@ impl Scene {
         }
     }
 
-    fn rooms(&self) -> Vec<&Rooms> {
-        self.nodes.values().map(Node::rooms).collect()
+    fn handles(&self) -> Vec<&NodeHandles> {
+        self.nodes.values().map(Node::handles).collect()
     }
 
-    fn all(&self, holds: impl Fn(&Rooms) -> bool) -> bool {
-        self.rooms().into_iter().all(holds)
+    fn all(&self, holds: impl Fn(&NodeHandles) -> bool) -> bool {
+        self.handles().into_iter().all(holds)
     }
 
     async fn all_ready(&self) {
-        for rooms in self.rooms() {
-            ready(rooms).await;
+        for handles in self.handles() {
+            ready(handles).await;
         }
     }
 
@@ -112,20 +112,20 @@ impl Scene {
     async fn topic_on(&self, name: &str, nodes: &[u32]) -> PartitionRef {
         let assignments = [(0, nodes.iter().copied().map(NodeId).collect())].into();
         let id = random_topic_id();
-        topic_as(&self.rooms(), NewTopic { assignments, ..NewTopic::named(name, id) }).await;
+        topic_as(&self.handles(), NewTopic { assignments, ..NewTopic::named(name, id) }).await;
 
         let partition = PartitionRef { topic: id, index: PartitionIndex(0) };
-        let offset = append(&self.rooms(), partition, "before").await.base_offset;
+        let offset = append(&self.handles(), partition, "before").await.base_offset;
         self.replicated(partition, offset + 1).await;
         partition
     }
 
     /// Waits until every replica of the partition has the records below `end`.
     async fn replicated(&self, partition: PartitionRef, end: i64) {
-        let has_records = |rooms: &Rooms| {
-            let placed = rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].clone();
-            let held = replica(rooms, placed.group).and_then(|raft| raft.partition(|log| log.next_offset()));
-            placed.replica_on(rooms.node_id()).is_none() || held >= Some(end)
+        let has_records = |handles: &NodeHandles| {
+            let placed = handles.image().topic_by_id(partition.topic).unwrap().partitions[0].clone();
+            let held = replica(handles, placed.group).and_then(|raft| raft.partition(|log| log.next_offset()));
+            placed.replica_on(handles.node_id()).is_none() || held >= Some(end)
         };
         eventually("every replica has the records", || self.all(has_records)).await;
     }
@@ -135,8 +135,8 @@ impl Scene {
         let report = self.v1(node).await.expect(200, RECOVER, &request).await;
         assert_eq!(report["state"], "recovered", "{report}");
 
-        let is_repaired = |rooms: &Rooms| {
-            let image = rooms.image();
+        let is_repaired = |handles: &NodeHandles| {
+            let image = handles.image();
             let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
             image.nodes.len() == self.nodes.len() && partitions.all(|partition| !partition.is_changing)
         };
@@ -147,9 +147,9 @@ impl Scene {
 
     /// Checks that the partition has kept its first record, and replicates a new one.
     async fn continues(&self, partition: PartitionRef) {
-        let offset = append(&self.rooms(), partition, "after").await.base_offset;
+        let offset = append(&self.handles(), partition, "after").await.base_offset;
         self.replicated(partition, offset + 1).await;
-        let mut values = Vec::from_iter(read_all(&self.rooms(), partition).await.into_iter().map(|(_, value)| value));
+        let mut values = Vec::from_iter(read_all(&self.handles(), partition).await.into_iter().map(|(_, value)| value));
         values.dedup();
         assert_eq!(values, ["before", "after"]);
     }
@@ -177,9 +177,8 @@ async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
     assert_eq!(column(&plan["logs"], "/may_have_lost_writes"), json!([true, false]));
     assert_eq!(plan["logs"][0]["source"], 3);
     assert!(
-        scene
-            .all(|rooms| rooms.image().nodes.len() == 5
-                && rooms.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
+        scene.all(|handles| handles.image().nodes.len() == 5
+            && handles.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
     );
 
     let report = scene.recover(1, json!({ "lost": [4, 5] })).await;
@@ -187,16 +186,20 @@ async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
     for partition in [forced, intact, untouched] {
         scene.continues(partition).await;
     }
-    let rooms = scene.nodes[&1].rooms();
-    let image = rooms.image();
+    let handles = scene.nodes[&1].handles();
+    let image = handles.image();
     for (name, has_skipped_terms) in [("forced", true), ("intact", false), ("untouched", false)] {
         let placed = &image.topic(name).unwrap().partitions[0];
-        assert_eq!((placed.replicas.len(), rooms.leader(placed.group).epoch > 1_000), (3, has_skipped_terms), "{name}");
+        assert_eq!(
+            (placed.replicas.len(), handles.leader(placed.group).epoch > 1_000),
+            (3, has_skipped_terms),
+            "{name}"
+        );
     }
 
     let repeated = scene.v1(2).await.expect(200, RECOVER, &json!({ "lost": [4, 5] })).await;
     assert_eq!((&repeated["state"], &repeated["logs"]), (&json!("nothing_to_do"), &json!([])));
-    assert_eq!(rooms.image().next_group, image.next_group);
+    assert_eq!(handles.image().next_group, image.next_group);
     scene.end().await;
 }
 
@@ -204,7 +207,7 @@ async fn two_of_five_are_lost_and_the_controller_keeps_its_majority() {
 async fn two_of_five_are_lost_with_the_controllers_majority() {
     let mut scene = Scene::new(5).await;
     let partition = scene.topic_on("orders", &[2, 3, 4]).await;
-    let next_group = scene.nodes[&1].rooms().image().next_group;
+    let next_group = scene.nodes[&1].handles().image().next_group;
     scene.kill(&[2, 3]).await;
 
     let report = scene.recover(5, json!({ "lost": [2, 3] })).await;
@@ -213,7 +216,7 @@ async fn two_of_five_are_lost_with_the_controllers_majority() {
     scene.continues(partition).await;
 
     scene.topic_on("new", &[1, 4, 5]).await;
-    let group = scene.nodes[&1].rooms().image().topic("new").unwrap().partitions[0].group;
+    let group = scene.nodes[&1].handles().image().topic("new").unwrap().partitions[0].group;
     assert!(group.0 > next_group.0 + 1_000, "the lost nodes may have used the next ids");
     scene.end().await;
 }
@@ -232,7 +235,7 @@ async fn the_last_of_three_recovers_at_an_old_storage_level_and_rejects_a_lost_n
     assert_eq!(report["logs"][0]["replicas"], json!([1]));
     assert!(report["warnings"].to_string().contains("flotilla topic alter NAME --replication N"), "{report}");
     scene.continues(partition).await;
-    assert!(scene.nodes[&1].rooms().image().feature(STORAGE_VERSION) <= 3);
+    assert!(scene.nodes[&1].handles().image().feature(STORAGE_VERSION) <= 3);
 
     scene.start(2).await;
     let returned = scene.nodes.get_mut(&2).unwrap();
@@ -256,7 +259,7 @@ async fn a_survivor_takes_part_although_the_coordinating_node_has_missed_its_joi
 
     scene.world.seeds.push(4);
     scene.start(1).await;
-    eventually("node 1 hears node 4", || scene.nodes[&1].rooms().is_alive(NodeId(4))).await;
+    eventually("node 1 hears node 4", || scene.nodes[&1].handles().is_alive(NodeId(4))).await;
     let report = scene.recover(1, json!({ "lost": [2, 3] })).await;
     assert_eq!((&report["survivors"], &report["metadata"]["source"]), (&json!([1, 4]), &json!(4)));
     scene.continues(partition).await;
@@ -287,14 +290,14 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
     scene.kill(&[3]).await;
 
     let freeze = TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze };
-    scene.nodes[&1].rooms().ask(NodeId(1), freeze).await.unwrap();
+    scene.nodes[&1].handles().ask(NodeId(1), freeze).await.unwrap();
     let of_other_run = TakeRecoveryStep { token: 8, step: RecoveryStep::Finish };
-    let refusal = scene.nodes[&1].rooms().ask(NodeId(1), of_other_run).await.unwrap_err();
+    let refusal = scene.nodes[&1].handles().ask(NodeId(1), of_other_run).await.unwrap_err();
     assert_eq!(refusal.to_string(), "another recovery has started");
 
     scene.kill(&[1]).await;
     scene.start(1).await;
-    let frozen = scene.nodes[&1].rooms();
+    let frozen = scene.nodes[&1].handles();
     let says_so = || frozen.cluster.health().readiness().reason.contains("repeat `flotilla cluster recover`");
     eventually("the node reports the interrupted recovery", says_so).await;
     let is_reported = async || scene.v1(1).await.get("/v1/health").await.to_string().contains("recovery_unfinished");
@@ -312,8 +315,8 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
 async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
     let mut scene = Scene::new(4).await;
     scene.v1(1).await.expect(200, "POST /v1/queues", &json!({ "name": "jobs" })).await;
-    eventually("all nodes know the queue", || scene.all(|rooms| rooms.image().topic("jobs").is_some())).await;
-    let placed = scene.nodes[&1].rooms().image().topic("jobs").unwrap().partitions[0].nodes();
+    eventually("all nodes know the queue", || scene.all(|handles| handles.image().topic("jobs").is_some())).await;
+    let placed = scene.nodes[&1].handles().image().topic("jobs").unwrap().partitions[0].nodes();
     let lost = Vec::from_iter(placed.iter().map(|node| node.0));
     scene.kill(&lost).await;
 
@@ -321,9 +324,8 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
     let v1 = scene.v1(survivor).await;
     v1.refuses(409, RECOVER, &json!({ "lost": lost }), "a replica of jobs-0: add --allow-empty").await;
     assert!(
-        scene
-            .all(|rooms| rooms.image().nodes.len() == 4
-                && rooms.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
+        scene.all(|handles| handles.image().nodes.len() == 4
+            && handles.cluster.replicas().rafts()[0].id() == GroupId::CONTROLLER)
     );
 
     let report = scene.recover(survivor, json!({ "lost": lost, "allow_empty": true })).await;
@@ -334,11 +336,11 @@ async fn a_queue_without_a_survivor_restarts_empty_only_if_that_is_allowed() {
 }
 
 /// Repeats `work` on every node until it succeeds on one, such as a coordinator or a leader.
-async fn on_any_node<T, E: Debug>(scene: &Scene, work: impl AsyncFn(&Rooms) -> Result<T, E>) -> T {
+async fn on_any_node<T, E: Debug>(scene: &Scene, work: impl AsyncFn(&NodeHandles) -> Result<T, E>) -> T {
     let until = Instant::now() + WAIT_TIMEOUT;
     loop {
-        for rooms in scene.rooms() {
-            match Box::pin(work(rooms)).await {
+        for handles in scene.handles() {
+            match Box::pin(work(handles)).await {
                 Ok(value) => return value,
                 Err(error) => assert!(Instant::now() < until, "no node succeeds: {error:?}"),
             }
@@ -356,17 +358,18 @@ async fn commit(scene: &Scene, partition: PartitionRef, offset: i64) {
     let command = Command::Commit(Commit { who, offsets });
 
     create_shards(scene).await;
-    let commit = async |rooms: &Rooms| match rooms.groups.group_command("g", Permit::node(command.clone())).await {
-        Ok(Reply::Done(Ok(()))) => Ok(()),
-        other => Err(other),
-    };
+    let commit =
+        async |handles: &NodeHandles| match handles.groups.group_command("g", Permit::node(command.clone())).await {
+            Ok(Reply::Done(Ok(()))) => Ok(()),
+            other => Err(other),
+        };
     on_any_node(scene, commit).await;
 }
 
 /// The first search for a coordinator creates the shards.
 async fn create_shards(scene: &Scene) {
-    on_any_node(scene, async |rooms: &Rooms| rooms.groups.coordinator("g").await).await;
-    eventually("all nodes know the shards", || scene.all(|rooms| rooms.image().shard_of("g").is_some())).await;
+    on_any_node(scene, async |handles: &NodeHandles| handles.groups.coordinator("g").await).await;
+    eventually("all nodes know the shards", || scene.all(|handles| handles.image().shard_of("g").is_some())).await;
     scene.all_ready().await;
 }
 
@@ -376,18 +379,18 @@ fn call_of(producer: ProducerEpoch) -> ProducerCall<'static> {
 
 /// Opens the transaction of [`TRANSACTION`] with one record in `partition`.
 async fn open_transaction(scene: &Scene, partition: PartitionRef) -> ProducerEpoch {
-    let init = async |rooms: &Rooms| {
+    let init = async |handles: &NodeHandles| {
         let id = Permit::node(TransactionalId(TRANSACTION));
-        rooms.groups.init_producer(InitProducer { id, timeout_ms: 600_000, current: None, connection: 1 }).await
+        handles.groups.init_producer(InitProducer { id, timeout_ms: 600_000, current: None, connection: 1 }).await
     };
     let producer = on_any_node(scene, init).await;
 
-    let add = async |rooms: &Rooms| {
-        let added = rooms.groups.add_partitions(call_of(producer), vec![Permit::node(partition)]).await;
+    let add = async |handles: &NodeHandles| {
+        let added = handles.groups.add_partitions(call_of(producer), vec![Permit::node(partition)]).await;
         added.map(|()| {
-            let (index, placed) = shard_of(rooms, TRANSACTION);
+            let (index, placed) = shard_of(handles, TRANSACTION);
             let number = |shard: &CoordinatorMachine| shard.transactions().next().unwrap().1.number;
-            let number = replica(rooms, placed.group).unwrap().coordinator(number).unwrap();
+            let number = replica(handles, placed.group).unwrap().coordinator(number).unwrap();
             Begin { number, shard: index.0, digest: digest(TRANSACTION) }
         })
     };
@@ -396,8 +399,8 @@ async fn open_transaction(scene: &Scene, partition: PartitionRef) -> ProducerEpo
     let mut batch = BatchBuilder::new(Compression::None).producer(producer.id, producer.epoch, 0).transactional();
     batch.push(1_000, None, Some(b"booked"));
     let batch = batch.build().unwrap();
-    let write = async |rooms: &Rooms| {
-        rooms.log.append(AppendRequest { begin, ..request(partition, vec![batch.clone()]) }).await
+    let write = async |handles: &NodeHandles| {
+        handles.log.append(AppendRequest { begin, ..request(partition, vec![batch.clone()]) }).await
     };
     let offset = on_any_node(scene, write).await.base_offset;
     scene.replicated(partition, offset + 1).await;
@@ -422,16 +425,16 @@ async fn an_open_transaction_in_a_forced_partition_is_aborted_at_its_coordinator
 async fn a_lost_commit_marker_is_written_again() {
     let mut scene = Scene::new(5).await;
     create_shards(&scene).await;
-    let (_, shard) = shard_of(scene.nodes[&1].rooms(), TRANSACTION);
+    let (_, shard) = shard_of(scene.nodes[&1].handles(), TRANSACTION);
     let lost = Vec::from_iter((1..=5).filter(|node| !shard.is_on(NodeId(*node))));
     let survivor = shard.nodes()[0].0;
     let partition = scene.topic_on("orders", &[lost[0], lost[1], survivor]).await;
     let producer = open_transaction(&scene, partition).await;
 
     scene.kill(&[survivor]).await;
-    let end = async |rooms: &Rooms| rooms.groups.end_transaction(call_of(producer), Outcome::Commit).await;
+    let end = async |handles: &NodeHandles| handles.groups.end_transaction(call_of(producer), Outcome::Commit).await;
     on_any_node(&scene, end).await;
-    let is_complete = async |rooms: &Rooms| match rooms.groups.transaction(TRANSACTION).await {
+    let is_complete = async |handles: &NodeHandles| match handles.groups.transaction(TRANSACTION).await {
         Ok(Some(known)) if known.state == "CompleteCommit" => Ok(()),
         other => Err(other),
     };
@@ -454,14 +457,14 @@ async fn an_offset_beyond_the_end_is_moved_back_and_a_forgotten_transaction_is_a
     let client = Client::new(&scene.nodes[&1].addresses().kafka.to_string());
     Member::new(client, "g", "orders").await.unwrap().heartbeat().await.unwrap();
     let has_member = |shard: &CoordinatorMachine| shard.group("g").is_some_and(|group| group.kind.state() != "Empty");
-    let survivor = scene.nodes[&1].rooms().clone();
+    let survivor = scene.nodes[&1].handles().clone();
     let knows_member =
         || survivor.cluster.replicas().rafts().iter().any(|raft| raft.coordinator(has_member) == Some(true));
     eventually("the survivor knows the group's member", knows_member).await;
 
     let mut end = None;
-    for rooms in scene.rooms() {
-        let appended = rooms.log.append(in_transaction(partition, 0, Some(begin()))).await;
+    for handles in scene.handles() {
+        let appended = handles.log.append(in_transaction(partition, 0, Some(begin()))).await;
         end = end.or(appended.ok().map(|appended| appended.base_offset + 1));
     }
     let end = end.expect("the leader accepts the transaction");
@@ -486,32 +489,32 @@ async fn a_queue_that_reuses_its_offsets_loses_no_new_message_and_no_new_dead_le
     let dead_letter_routing_key = Some("dead".to_owned());
     let arguments =
         Arguments { dead_letter_exchange: Some(String::new()), dead_letter_routing_key, ..Arguments::default() };
-    let jobs = declare(scene.nodes[&1].rooms(), "jobs", arguments).await;
-    let placed = scene.nodes[&1].rooms().image().placed(jobs.partition_group).unwrap().nodes();
+    let jobs = declare(scene.nodes[&1].handles(), "jobs", arguments).await;
+    let placed = scene.nodes[&1].handles().image().placed(jobs.partition_group).unwrap().nodes();
     let lost = Vec::from_iter(placed.iter().map(|node| node.0));
     let survivor = *scene.nodes.keys().find(|node| !lost.contains(node)).unwrap();
-    let rooms = scene.nodes[&survivor].rooms().clone();
-    let dead = declare(&rooms, "dead", Arguments::default()).await;
+    let handles = scene.nodes[&survivor].handles().clone();
+    let dead = declare(&handles, "dead", Arguments::default()).await;
 
-    publish(&rooms, &jobs, numbers(0..2)).await;
-    let mut old = Consumer::of(&rooms, &jobs, 2).await;
+    publish(&handles, &jobs, numbers(0..2)).await;
+    let mut old = Consumer::of(&handles, &jobs, 2).await;
     let held = old.take(2).await;
     old.settle(&held[0], REJECT);
     let sources = |raft: raft::Group| raft.partition(|log| log.inbox().sources().count());
     eventually("the survivor has the dead letter", || {
-        replica(&rooms, dead.partition_group).and_then(sources) == Some(1)
+        replica(&handles, dead.partition_group).and_then(sources) == Some(1)
     })
     .await;
     scene.kill(&lost).await;
     scene.recover(survivor, json!({ "lost": lost, "allow_empty": true })).await;
 
-    publish(&rooms, &jobs, numbers(2..4)).await;
+    publish(&handles, &jobs, numbers(2..4)).await;
     old.settle(&held[1], Verdict::Accept);
-    let mut new = Consumer::of(&rooms, &jobs, 2).await;
+    let mut new = Consumer::of(&handles, &jobs, 2).await;
     let delivered = new.take(2).await;
     assert_eq!(texts(&delivered), ["2", "3"]);
     new.settle(&delivered[0], REJECT);
-    assert_eq!(texts(&Consumer::of(&rooms, &dead, 2).await.take(2).await), ["0", "2"]);
+    assert_eq!(texts(&Consumer::of(&handles, &dead, 2).await.take(2).await), ["0", "2"]);
     scene.end().await;
 }
 
@@ -530,8 +533,8 @@ async fn an_administrator_recovers_a_secure_cluster_through_a_frozen_and_restart
     const ANN_WITH_WRONG_PASSWORD: &str = "YW5uOndyb25n";
 
     let mut scene = Scene::new(3).await;
-    eventually("the cluster can store users", || scene.all(|rooms| rooms.image().settings.has(Level::V4))).await;
-    let cluster = scene.nodes[&1].rooms().cluster.clone();
+    eventually("the cluster can store users", || scene.all(|handles| handles.image().settings.has(Level::V4))).await;
+    let cluster = scene.nodes[&1].handles().cluster.clone();
     let owner = Caller::owner();
     for (name, role) in [("ann", Role::Admin), ("bob", Role::Operator)] {
         let tags = Some([role.tag().to_owned()].into());
@@ -548,11 +551,11 @@ async fn an_administrator_recovers_a_secure_cluster_through_a_frozen_and_restart
     scene.start(1).await;
 
     let survivor = &scene.nodes[&1];
-    eventually("the survivor can serve TLS", || survivor.rooms().access.has_certificate()).await;
+    eventually("the survivor can serve TLS", || survivor.handles().access.has_certificate()).await;
     // The node cannot confirm that its users are current, so it may not call the password wrong.
     assert!(matches!(recover_as(survivor, ANN_WITH_WRONG_PASSWORD).await, 401 | 503));
     assert_eq!(recover_as(survivor, BOB).await, 403);
     assert_eq!(recover_as(survivor, ANN).await, 200);
-    ready(survivor.rooms()).await;
+    ready(survivor.handles()).await;
     scene.end().await;
 }

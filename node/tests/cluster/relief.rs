@@ -17,14 +17,14 @@ async fn one_old_message_is_kept_without_the_log_behind_it() {
     let mut config = world.config(1);
     config.storage.retention_check = Duration::from_millis(100);
     let node = world.start_with(config).await.unwrap();
-    ready(node.rooms()).await;
-    let rooms = node.rooms();
+    ready(node.handles()).await;
+    let handles = node.handles();
     let limits = [("retention.ms", "-1"), ("retention.bytes", "65536"), ("segment.bytes", "8192")];
     let configs = limits.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let new = NewTopic { partitions: 1, replication: 1, configs, ..NewTopic::named("queue", random_topic_id()) };
-    let partition = topic_as(&[rooms], new).await[0];
-    let group = rooms.image().topic_by_id(partition.topic).unwrap().partitions[0].group;
-    let raft = rooms.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
+    let partition = topic_as(&[handles], new).await[0];
+    let group = handles.image().topic_by_id(partition.topic).unwrap().partitions[0].group;
+    let raft = handles.cluster.replicas().rafts().into_iter().find(|raft| raft.id() == group).unwrap();
     let open = CursorCommand::Open { cursor: 0, config: Config::default() };
     let ask = |command| {
         let body = codec::encode(&Batch(vec![command]));
@@ -32,7 +32,7 @@ async fn one_old_message_is_kept_without_the_log_behind_it() {
     };
     ask(open).await.remove(0).unwrap();
     for number in 0..MESSAGES {
-        append(&[rooms], partition, &format!("{number} {}", ".".repeat(1_000))).await;
+        append(&[handles], partition, &format!("{number} {}", ".".repeat(1_000))).await;
         if number % 50 == 49 {
             let ranges = Ranges::of([(1, 200), (201, number + 1)].into_iter().filter(|(_, end)| *end <= number + 1));
             let command = Command::Settle(vec![Settlement { verdict: Verdict::Accept, ranges }]);
@@ -40,7 +40,7 @@ async fn one_old_message_is_kept_without_the_log_behind_it() {
         }
     }
     eventually("the disk is freed", || raft.space().is_some_and(|space| space.bytes < 2 * 65_536)).await;
-    let values = read_all(&[rooms], partition).await;
+    let values = read_all(&[handles], partition).await;
     let (offsets, texts): (Vec<i64>, Vec<&str>) =
         values.iter().map(|(offset, value)| (*offset, value.split(' ').next().unwrap())).unzip();
     assert!(offsets.iter().zip(&texts).all(|(offset, text)| offset.to_string() == **text), "{offsets:?} {texts:?}");

@@ -10,14 +10,14 @@ use crate::cluster::world::{World, eventually};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {
     let nodes = World::new(3, 3).found().await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     let unknown = GroupId(u32::MAX);
 
     for node in [NodeId(1), NodeId(2)] {
-        eventually("a connection", || node == rooms.node_id() || rooms.groups.is_connected(node)).await;
-        assert_eq!(rooms.ask(node, Quorum { group: unknown }).await, Err(AskError::Refused(RemoteError::NotLeader)));
+        eventually("a connection", || node == handles.node_id() || handles.groups.is_connected(node)).await;
+        assert_eq!(handles.ask(node, Quorum { group: unknown }).await, Err(AskError::Refused(RemoteError::NotLeader)));
     }
-    assert_eq!(rooms.ask_leader(unknown, Quorum { group: unknown }).await, Err(AskError::NoLeader));
+    assert_eq!(handles.ask_leader(unknown, Quorum { group: unknown }).await, Err(AskError::NoLeader));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,13 +28,13 @@ async fn an_older_build_differs_from_a_node_that_is_down() {
     world.formats.extend([(1, formats), (2, formats), (3, Formats { newest: HELLO, ..formats })]);
     let mut nodes = world.found().await;
     let older = nodes.remove(2);
-    let rooms = nodes[0].rooms();
-    eventually("a connection", || rooms.groups.is_connected(NodeId(3))).await;
+    let handles = nodes[0].handles();
+    eventually("a connection", || handles.groups.is_connected(NodeId(3))).await;
 
-    assert_eq!(rooms.ask(NodeId(3), State {}).await, Err(AskError::OlderBuild(NodeId(3))));
-    assert_eq!(rooms.ask(NodeId(3), Sizes {}).await, Ok(Vec::new()));
+    assert_eq!(handles.ask(NodeId(3), State {}).await, Err(AskError::OlderBuild(NodeId(3))));
+    assert_eq!(handles.ask(NodeId(3), Sizes {}).await, Ok(Vec::new()));
 
     older.kill().await;
-    eventually("no connection", || !rooms.groups.is_connected(NodeId(3))).await;
-    assert_eq!(rooms.ask(NodeId(3), State {}).await, Err(AskError::Unreachable(NodeId(3))));
+    eventually("no connection", || !handles.groups.is_connected(NodeId(3))).await;
+    assert_eq!(handles.ask(NodeId(3), State {}).await, Err(AskError::Unreachable(NodeId(3))));
 }

@@ -31,8 +31,8 @@ pub async fn confirm(admin: SocketAddr, action: &str) -> (u16, String) {
 async fn a_keyed_record_lands_in_its_keys_partition_from_any_node() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
-    let rooms: Vec<_> = nodes.iter().map(|node| node.rooms()).collect();
-    let partitions = topic(&rooms, "users", 4, 1).await;
+    let handles: Vec<_> = nodes.iter().map(|node| node.handles()).collect();
+    let partitions = topic(&handles, "users", 4, 1).await;
 
     for (offset, node) in nodes.iter().enumerate() {
         let record = json!({ "key": KEY_OF_PARTITION_3, "value": "v1", "headers": { "from": "script" } });
@@ -46,8 +46,8 @@ async fn a_keyed_record_lands_in_its_keys_partition_from_any_node() {
     assert_eq!(post(admin, "/v1/topics/users/records", tombstone).await.1["offset"], 4);
 
     let mut records: Vec<Record> = Vec::new();
-    for rooms in rooms {
-        let Ok(read) = rooms.log.read(read_request(partitions[3], 0)).await else { continue };
+    for handles in handles {
+        let Ok(read) = handles.log.read(read_request(partitions[3], 0)).await else { continue };
         for mut stored in read.batches {
             records.extend(Batch::take(&mut stored.bytes).unwrap().records(1 << 20).unwrap().map(Result::unwrap));
         }
@@ -63,9 +63,9 @@ async fn a_keyed_record_lands_in_its_keys_partition_from_any_node() {
 async fn a_refused_record_and_a_dry_run_append_nothing() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
-    topic(&[node.rooms()], "t", 2, 1).await;
-    node.rooms().groups.coordinator("g").await.expect("the topic of the offsets exists");
+    ready(node.handles()).await;
+    topic(&[node.handles()], "t", 2, 1).await;
+    node.handles().groups.coordinator("g").await.expect("the topic of the offsets exists");
     let admin = node.addresses().admin;
     assert_eq!(post(admin, "/v1/configs", json!({ "set": { "log.cleanup.policy": "compact" } })).await.0, 200);
 
@@ -94,7 +94,7 @@ async fn a_refused_record_and_a_dry_run_append_nothing() {
 async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    ready(node.rooms()).await;
+    ready(node.handles()).await;
     let admin = node.addresses().admin;
     for (page, declaration) in [
         ("/v1/queues", json!({ "name": "jobs" })),

@@ -58,7 +58,7 @@ async fn two_replicas_become_three_by_the_config_file_unless_the_cluster_is_set_
         config.raft.three_replicas_for_two = true;
         nodes.push(world.start_with(config).await.unwrap());
     }
-    eventually("all nodes are registered", || nodes[0].rooms().image().nodes.len() == 3).await;
+    eventually("all nodes are registered", || nodes[0].handles().image().nodes.len() == 3).await;
     let v1 = V1::of(&nodes[0]).await;
     let replicas_of = async |name: &str, asked: i16| {
         let wanted = json!({ "name": name, "partitions": 1, "replicas": asked });

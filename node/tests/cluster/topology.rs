@@ -8,25 +8,25 @@ use model::controller::topology::{DEFAULT_VHOST, ExchangeSpec, Queue, QueueSpec}
 use model::exchange::{Args, Binding, Destination, Routed};
 use node::access::{Caller, Permit};
 use node::base::PartitionRef;
+use node::handles::NodeHandles;
 use node::queues::TopologyFailure;
-use node::rooms::Rooms;
 
 fn binding(source: &str, key: &str, queue: &str) -> Binding {
     let destination = Destination::Queue(queue.to_owned());
     Binding { source: source.to_owned(), destination, key: key.to_owned(), arguments: Args::new() }
 }
 
-async fn declare(rooms: &Rooms, name: &str, spec: QueueSpec) -> Arc<Queue> {
-    rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap()
+async fn declare(handles: &NodeHandles, name: &str, spec: QueueSpec) -> Arc<Queue> {
+    handles.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, name, spec).await.unwrap()
 }
 
-fn exclusive(rooms: &Rooms) -> QueueSpec {
-    QueueSpec { exclusive: Some(rooms.queues.topology().owner(1)), ..QueueSpec::default() }
+fn exclusive(handles: &NodeHandles) -> QueueSpec {
+    QueueSpec { exclusive: Some(handles.queues.topology().owner(1)), ..QueueSpec::default() }
 }
 
-fn route(rooms: &Rooms, exchange: &str, key: &str) -> Vec<String> {
+fn route(handles: &NodeHandles, exchange: &str, key: &str) -> Vec<String> {
     let message = Routed { keys: &[key], headers: &Args::new(), waits: false };
-    let route = rooms.queues.topology().route(DEFAULT_VHOST, exchange, &message).unwrap();
+    let route = handles.queues.topology().route(DEFAULT_VHOST, exchange, &message).unwrap();
     route.queues.iter().map(|queue| queue.name.clone()).collect()
 }
 
@@ -34,7 +34,7 @@ fn route(rooms: &Rooms, exchange: &str, key: &str) -> Vec<String> {
 async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
     let world = World::new(3, 3);
     let nodes = world.found().await;
-    let brokers: Vec<&Rooms> = nodes.iter().map(node::Node::rooms).collect();
+    let brokers: Vec<&NodeHandles> = nodes.iter().map(node::Node::handles).collect();
     let spec = ExchangeSpec::parse("topic", &Args::new()).unwrap();
     brokers[0].queues.topology().declare_exchange(&Caller::owner(), DEFAULT_VHOST, "events", spec).await.unwrap();
     let queue = declare(brokers[1], "orders", QueueSpec::default()).await;
@@ -45,9 +45,9 @@ async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
         .await
         .unwrap();
     assert_eq!(route(brokers[2], "events", "order.made"), ["orders"], "known where it was declared");
-    for rooms in &brokers {
-        assert_eq!(route(rooms, "events", "order.made"), ["orders"], "known everywhere when it is answered");
-        assert!(route(rooms, "events", "bill.made").is_empty());
+    for handles in &brokers {
+        assert_eq!(route(handles, "events", "order.made"), ["orders"], "known everywhere when it is answered");
+        assert!(route(handles, "events", "bill.made").is_empty());
     }
     let partition = PartitionRef { topic: queue.topic, index: model::PartitionIndex(0) };
     assert_eq!(append(&brokers, partition, "one").await.base_offset, 0);
@@ -66,18 +66,18 @@ async fn a_topology_declared_on_one_node_routes_on_all_nodes() {
 async fn a_queue_of_an_older_incarnation_is_not_the_present_one() {
     let world = World::new(1, 1);
     let node = world.start(1).await;
-    let rooms = node.rooms();
-    ready(rooms).await;
-    topic(&[rooms], "log", 1, 1).await;
-    let log = declare(rooms, "log", QueueSpec::default()).await;
-    let first = declare(rooms, "q", QueueSpec::default()).await;
-    rooms.queues.topology().delete_this_queue(&Permit::node(first.clone())).await.unwrap();
-    let second = declare(rooms, "q", QueueSpec::default()).await;
-    rooms.queues.topology().delete_this_queue(&Permit::node(first.clone())).await.unwrap();
-    assert_eq!(rooms.queues.topology().queue(DEFAULT_VHOST, "q"), Some(second));
-    rooms.queues.topology().delete_this_queue(&Permit::node(log.clone())).await.unwrap();
-    assert!(rooms.image().topic("log").is_some(), "the topic was there before the queue");
-    let named = declare(rooms, "", exclusive(rooms)).await;
+    let handles = node.handles();
+    ready(handles).await;
+    topic(&[handles], "log", 1, 1).await;
+    let log = declare(handles, "log", QueueSpec::default()).await;
+    let first = declare(handles, "q", QueueSpec::default()).await;
+    handles.queues.topology().delete_this_queue(&Permit::node(first.clone())).await.unwrap();
+    let second = declare(handles, "q", QueueSpec::default()).await;
+    handles.queues.topology().delete_this_queue(&Permit::node(first.clone())).await.unwrap();
+    assert_eq!(handles.queues.topology().queue(DEFAULT_VHOST, "q"), Some(second));
+    handles.queues.topology().delete_this_queue(&Permit::node(log.clone())).await.unwrap();
+    assert!(handles.image().topic("log").is_some(), "the topic was there before the queue");
+    let named = declare(handles, "", exclusive(handles)).await;
     assert!(named.name.starts_with("amq.gen-"), "{named:?}");
     node.stop().await;
 }
@@ -87,14 +87,14 @@ async fn exclusive_queues_do_not_outlive_the_process_of_their_connection() {
     let world = World::new(3, 3);
     let mut nodes = world.found().await;
     for node in &nodes {
-        let name = format!("of {}", node.rooms().node_id());
-        declare(node.rooms(), &name, exclusive(node.rooms())).await;
+        let name = format!("of {}", node.handles().node_id());
+        declare(node.handles(), &name, exclusive(node.handles())).await;
     }
-    declare(nodes[0].rooms(), "shared", QueueSpec::default()).await;
+    declare(nodes[0].handles(), "shared", QueueSpec::default()).await;
     // A replica that lags for a moment is a risk too.
     let only_shared = async {
         while nodes[0]
-            .rooms()
+            .handles()
             .cluster
             .planner()
             .stop_risks(model::NodeId(1))
@@ -106,16 +106,16 @@ async fn exclusive_queues_do_not_outlive_the_process_of_their_connection() {
         }
     };
     tokio::time::timeout(WAIT_TIMEOUT, only_shared).await.expect("its connections end with it");
-    let names = |rooms: &Rooms| -> Vec<String> {
-        let image = rooms.image();
+    let names = |handles: &NodeHandles| -> Vec<String> {
+        let image = handles.image();
         image.topology.vhost(DEFAULT_VHOST).unwrap().queues.keys().map(ToString::to_string).collect()
     };
     drop(nodes.remove(2));
-    eventually("the dead node's queue goes", || names(nodes[0].rooms()) == ["of 1", "of 2", "shared"]).await;
+    eventually("the dead node's queue goes", || names(nodes[0].handles()) == ["of 1", "of 2", "shared"]).await;
     nodes.remove(1).stop().await;
     let again = world.start(2).await;
-    ready(again.rooms()).await;
-    eventually("the queue of the earlier start goes", || names(again.rooms()) == ["of 1", "shared"]).await;
+    ready(again.handles()).await;
+    eventually("the queue of the earlier start goes", || names(again.handles()) == ["of 1", "shared"]).await;
     again.stop().await;
     nodes.remove(0).stop().await;
 }

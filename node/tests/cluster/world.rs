@@ -13,8 +13,8 @@ use node::access::Permit;
 use node::base::{Error, PartitionRef};
 use node::cluster::random_topic_id;
 use node::config::{self, Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Raft, Storage};
+use node::handles::NodeHandles;
 use node::log::{AppendRequest, AppendResult, ReadRequest};
-use node::rooms::Rooms;
 use node::seams::formats::Formats;
 use node::seams::{Clock, EngineFactory, Seams, SystemClock, TcpNet};
 use node::{Error as NodeError, Node};
@@ -134,7 +134,7 @@ impl World {
             nodes.push(self.start(node).await);
         }
         for node in &nodes {
-            ready(node.rooms()).await;
+            ready(node.handles()).await;
         }
         nodes
     }
@@ -149,33 +149,33 @@ pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-pub async fn ready(rooms: &Rooms) {
+pub async fn ready(handles: &NodeHandles) {
     let until = Instant::now() + WAIT_TIMEOUT;
-    let lagging = || rooms.cluster.health().first_lagging(model::GroupId::CONTROLLER);
-    while !rooms.cluster.health().readiness().ready || lagging().is_some() {
-        let why = (rooms.cluster.health().readiness().reason, lagging());
-        assert!(Instant::now() < until, "node {} is not ready: {why:?}", rooms.node_id());
+    let lagging = || handles.cluster.health().first_lagging(model::GroupId::CONTROLLER);
+    while !handles.cluster.health().readiness().ready || lagging().is_some() {
+        let why = (handles.cluster.health().readiness().reason, lagging());
+        assert!(Instant::now() < until, "node {} is not ready: {why:?}", handles.node_id());
         sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Creates a topic and waits until every given broker knows a leader of each partition.
-pub async fn topic(brokers: &[&Rooms], name: &str, partitions: i32, replication: i16) -> Vec<PartitionRef> {
+pub async fn topic(brokers: &[&NodeHandles], name: &str, partitions: i32, replication: i16) -> Vec<PartitionRef> {
     topic_as(brokers, NewTopic { partitions, replication, ..NewTopic::named(name, random_topic_id()) }).await
 }
 
 /// Like [`topic`], from a full topic description.
-pub async fn topic_as(brokers: &[&Rooms], new: NewTopic) -> Vec<PartitionRef> {
+pub async fn topic_as(brokers: &[&NodeHandles], new: NewTopic) -> Vec<PartitionRef> {
     let partitions = new.partitions;
     let create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
     let reply = brokers[0].cluster.metadata().control(Permit::node(Command::CreateTopics(create))).await.unwrap();
     let Outcome::Created(created) = reply.outcome else { panic!("{reply:?}") };
     let topic = created[0].as_ref().unwrap().id;
-    for rooms in brokers {
+    for handles in brokers {
         eventually("every partition has a leader", || {
-            let image = rooms.image();
+            let image = handles.image();
             let Some(topic) = image.topic_by_id(topic) else { return false };
-            topic.partitions.iter().all(|partition| rooms.leader(partition.group).node.is_some())
+            topic.partitions.iter().all(|partition| handles.leader(partition.group).node.is_some())
         })
         .await;
     }
@@ -196,11 +196,11 @@ pub fn request(partition: PartitionRef, batches: Vec<Bytes>) -> AppendRequest {
 }
 
 /// Appends at whichever node leads, however often that changes.
-pub async fn append(nodes: &[&Rooms], partition: PartitionRef, value: &str) -> AppendResult {
+pub async fn append(nodes: &[&NodeHandles], partition: PartitionRef, value: &str) -> AppendResult {
     let until = Instant::now() + WAIT_TIMEOUT;
     loop {
-        for rooms in nodes {
-            match rooms.log.append(request(partition, vec![batch(&[value])])).await {
+        for handles in nodes {
+            match handles.log.append(request(partition, vec![batch(&[value])])).await {
                 Ok(appended) => return appended,
                 Err(Error::NotLeader { .. } | Error::Unavailable(_) | Error::UnknownPartition | Error::Timeout) => {}
                 Err(error) => panic!("{error}"),
@@ -223,14 +223,14 @@ pub fn read_request(partition: PartitionRef, offset: i64) -> ReadRequest {
 }
 
 /// Reads all values, with their offsets, from the current leader.
-pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, String)> {
+pub async fn read_all(nodes: &[&NodeHandles], partition: PartitionRef) -> Vec<(i64, String)> {
     let until = Instant::now() + WAIT_TIMEOUT;
     let mut refusals = Vec::new();
     loop {
-        for rooms in nodes {
-            match read_from(rooms, partition).await {
+        for handles in nodes {
+            match read_from(handles, partition).await {
                 Ok(values) => return values,
-                Err(error) => refusals.push((rooms.node_id(), error)),
+                Err(error) => refusals.push((handles.node_id(), error)),
             }
         }
         assert!(Instant::now() < until, "no node answers a read: {:?}", &refusals[refusals.len() - nodes.len()..]);
@@ -238,11 +238,11 @@ pub async fn read_all(nodes: &[&Rooms], partition: PartitionRef) -> Vec<(i64, St
     }
 }
 
-async fn read_from(rooms: &Rooms, partition: PartitionRef) -> Result<Vec<(i64, String)>, Error> {
+async fn read_from(handles: &NodeHandles, partition: PartitionRef) -> Result<Vec<(i64, String)>, Error> {
     let mut values = Vec::new();
     let mut offset = 0;
     loop {
-        let read = rooms.log.read(read_request(partition, offset)).await?;
+        let read = handles.log.read(read_request(partition, offset)).await?;
         for stored in &read.batches {
             let view = wire::kafka::Batch::take(&mut stored.bytes.clone()).unwrap();
             for (place, record) in (0..).zip(view.records(1 << 20).unwrap()) {

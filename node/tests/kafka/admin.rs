@@ -93,13 +93,13 @@ async fn health_and_metrics_warn_before_a_limit_is_reached() {
     let node = start_with(|config| config.limits.partitions_max = 5).await;
     node.topic("first", 4).await;
 
-    let findings = Box::pin(node.rooms().monitor.health()).await;
+    let findings = Box::pin(node.handles().monitor.health()).await;
     let near: Vec<_> = findings.iter().filter(|finding| finding.kind().name == "limit_near").collect();
     assert_eq!(near.len(), 1, "{findings:?}");
     assert!(near[0].what().ends_with("is at 80% of its limit of 5 partition replicas"), "{near:?}");
 
-    Box::pin(node.rooms().monitor.show_health()).await;
-    let metrics = node.rooms().metrics().encode();
+    Box::pin(node.handles().monitor.show_health()).await;
+    let metrics = node.handles().metrics().encode();
     assert!(metrics.contains(r#"flotilla_limit_used{limit="replicas"} 4"#), "{metrics}");
     assert!(metrics.contains(r#"flotilla_findings{kind="limit_near",severity="warning"} 1"#), "{metrics}");
 }

@@ -34,7 +34,7 @@ fn update(number: usize) -> Bytes {
 
 /// What compaction has freed on this node.
 fn freed(node: &Node) -> usize {
-    let metrics = node.rooms().metrics().encode();
+    let metrics = node.handles().metrics().encode();
     let freed = metrics.lines().find_map(|line| line.strip_prefix("flotilla_compaction_freed_bytes_total "));
     freed.and_then(|bytes| bytes.parse().ok()).expect("a number")
 }
@@ -107,14 +107,14 @@ async fn messages_of_a_queue_stay_whatever_its_topic_says() {
     let node = start_with(forgetful).await;
     let mut client = node.client().await;
     set_cluster_config(&mut client, &[("log.cleanup.policy", "compact"), ("log.segment.bytes", "16384")]).await;
-    let queue = declare(node.rooms(), "q", Arguments::default()).await;
+    let queue = declare(node.handles(), "q", Arguments::default()).await;
     let body = |number: usize| format!("{number:VALUE_BYTES$}");
     for first in (0..UPDATES).step_by(10) {
-        publish(node.rooms(), &queue, (first..first + 10).map(body)).await;
+        publish(node.handles(), &queue, (first..first + 10).map(body)).await;
     }
     // Once this topic is compacted, compaction has also visited the queue.
     compact_a_table(&node).await;
-    let mut consumer = Consumer::of(node.rooms(), &queue, 1_000).await;
+    let mut consumer = Consumer::of(node.handles(), &queue, 1_000).await;
     for number in 0..UPDATES {
         assert_eq!(text(&consumer.next().await), body(number));
     }

@@ -64,14 +64,14 @@ async fn a_client_may_set_any_broker_key_but_an_operators_typo_is_refused() {
         assert_eq!(try_config(&mut client, BROKER, "1", &[(key, "s3cret")]).await, Ok(()));
         assert_eq!(value(&describe(&mut client, BROKER, "1").await, key), (None, 2));
     }
-    assert!(!format!("{:?}", node.rooms().image().settings).contains("s3cret"), "secrets are not even stored");
+    assert!(!format!("{:?}", node.handles().image().settings).contains("s3cret"), "secrets are not even stored");
     let typo = SettingsChange { set: [("num.partitons".to_owned(), "1".to_owned())].into(), ..Default::default() };
-    let Err(NotSet::Refused(refusal)) = node.rooms().cluster.settings().change(&Caller::owner(), typo).await else {
+    let Err(NotSet::Refused(refusal)) = node.handles().cluster.settings().change(&Caller::owner(), typo).await else {
         panic!("a typo is taken")
     };
     assert!(refusal.message.ends_with("did you mean num.partitions?"), "{refusal}");
     let unset = SettingsChange { node: Some(1), unset: vec!["plugin.token".to_owned()], ..Default::default() };
-    assert_eq!(node.rooms().cluster.settings().change(&Caller::owner(), unset).await.unwrap().len(), 1);
+    assert_eq!(node.handles().cluster.settings().change(&Caller::owner(), unset).await.unwrap().len(), 1);
 }
 
 #[tokio::test]

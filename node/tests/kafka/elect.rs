@@ -32,7 +32,7 @@ async fn topic_of_two(nodes: &[Node]) -> PartitionRef {
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(nodes[0].client().await.call(7, &request).await.topics[0].error_code, 0);
     nodes[0].led(TOPIC).await;
-    let topic = nodes[0].rooms().image().topic(TOPIC).expect("made").id;
+    let topic = nodes[0].handles().image().topic(TOPIC).expect("made").id;
     PartitionRef { topic, index: PartitionIndex(0) }
 }
 
@@ -55,7 +55,7 @@ async fn leader(node: &Node) -> i32 {
 /// Transfers the leadership through any node. A transfer is refused while a replica lags on a busy machine.
 async fn move_to(asked: &Node, partition: PartitionRef, to: u32) {
     until("the leadership", || async {
-        match ClusterAdmin::node(asked.rooms().cluster.clone()).transfer(partition, Some(NodeId(to))).await {
+        match ClusterAdmin::node(asked.handles().cluster.clone()).transfer(partition, Some(NodeId(to))).await {
             Ok(node) | Err(TransferError::NotNeeded(node)) => {
                 assert_eq!(node, NodeId(to));
                 Some(())
@@ -90,7 +90,7 @@ async fn leadership_returns_to_the_preferred_replica_from_wherever_it_was_moved(
     }
     move_to(&nodes[0], partition, 3).await;
     drop(nodes.remove(1));
-    until("node 2 to be found dead", || async { (!nodes[0].rooms().is_alive(NodeId(2))).then_some(()) }).await;
+    until("node 2 to be found dead", || async { (!nodes[0].handles().is_alive(NodeId(2))).then_some(()) }).await;
     let code = ErrorCode::PreferredLeaderNotAvailable.code();
     assert_eq!(codes(&nodes[0].client().await.call(2, &elect(0, None)).await), [(0, code)]);
     drop(nodes.pop());
@@ -118,7 +118,7 @@ async fn every_node_describes_the_same_controller_quorum() {
         })
         .await;
         let partition = &told.topics[0].partitions[0];
-        assert_eq!(Some(partition.leader_id), nodes[0].rooms().controller().map(|id| id.0 as i32), "v{version}");
+        assert_eq!(Some(partition.leader_id), nodes[0].handles().controller().map(|id| id.0 as i32), "v{version}");
         assert!(partition.error_code == 0 && partition.high_watermark > 1 && partition.leader_epoch > 0);
         assert_eq!(told.topics[0].partitions[1].error_code, ErrorCode::UnknownTopicOrPartition.code());
         let folders: std::collections::BTreeSet<_> =

@@ -290,7 +290,7 @@ async fn offsets_are_deleted_unless_a_member_subscribes_to_their_topic() {
 async fn a_rebalance_on_demand_makes_members_join_again() {
     let (node, id) = ready().await;
     let mut client = node.client().await;
-    let demand = async |dry_run| node.rooms().groups.rebalance_group(Permit::node(GroupName("g")), dry_run).await;
+    let demand = async |dry_run| node.handles().groups.rebalance_group(Permit::node(GroupName("g")), dry_run).await;
     assert_eq!(demand(false).await, Err(NotRebalanced::Unknown));
     assert_eq!(commits(&mut client, 9, &commit(None, 9, 7, id)).await, 0, "by a client outside of it");
     assert_eq!(demand(false).await, Err(NotRebalanced::Empty));
@@ -517,7 +517,7 @@ async fn a_group_outlives_its_coordinator() {
     drop(client);
     drop(nodes.remove(place));
     let dead = model::NodeId(before.unsigned_abs());
-    until("a broken connection", || async { (!nodes[0].rooms().groups.is_connected(dead)).then_some(()) }).await;
+    until("a broken connection", || async { (!nodes[0].handles().groups.is_connected(dead)).then_some(()) }).await;
     let after = coordinator(&nodes[0], 4).await;
     assert_ne!(after, before, "clients are not sent to the dead node");
     let node = &nodes[nodes.iter().position(|node| node.id == after).unwrap()];
@@ -559,7 +559,7 @@ async fn a_new_member_that_hangs_up_in_its_join_does_not_hold_up_the_group() {
         request
     };
     let (node, _) = ready().await;
-    let members = async || node.rooms().groups.consumer_groups().await[0].members.len();
+    let members = async || node.handles().groups.consumer_groups().await[0].members.len();
     let mut client = node.client().await;
     let first = joined(&mut client, VERSION, &patient(&Str::default())).await;
 
@@ -568,7 +568,7 @@ async fn a_new_member_that_hangs_up_in_its_join_does_not_hold_up_the_group() {
     let joining = tokio::spawn(async move { leaver.call(VERSION, &request).await });
     until("the second member", || async { (members().await == 2).then_some(()) }).await;
     joining.abort();
-    let open = || node.rooms().metrics().connections.get_or_create(&ListenerLabel { listener: "kafka" }).get();
+    let open = || node.handles().metrics().connections.get_or_create(&ListenerLabel { listener: "kafka" }).get();
     until("the end of its connection", || async { (open() == 1).then_some(()) }).await;
 
     assert_eq!(joined(&mut client, VERSION, &patient(&first.member_id)).await.error_code, 0);

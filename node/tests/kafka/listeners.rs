@@ -153,7 +153,8 @@ async fn an_extra_listener_requires_the_login_and_closes_with_its_node() {
 
 #[tokio::test]
 async fn a_restart_without_the_listener_withdraws_its_address() {
-    let told = |node: &Node| node.rooms().cluster.nodes().list().pop().map(|report| report.addresses.kafka_extra.len());
+    let told =
+        |node: &Node| node.handles().cluster.nodes().list().pop().map(|report| report.addresses.kafka_extra.len());
     let node = start_with_extras(outer(1, free_address()), |_| {}).await;
     until("the registration", || async { told(&node).filter(|count| *count == 1) }).await;
 
@@ -165,6 +166,6 @@ async fn a_restart_without_the_listener_withdraws_its_address() {
 async fn nodes_that_advertise_one_extra_address_are_found() {
     let nodes = start_three_with_extras(&outer(1, SocketAddr::from(([127, 0, 0, 1], 0))), |_| {}).await;
     let is_shared = |found: &Finding| matches!(found, Finding::SharedAddress { address, .. } if address == "outer1:1");
-    until("the finding", || async { nodes[0].rooms().monitor.health().await.iter().any(is_shared).then_some(()) })
+    until("the finding", || async { nodes[0].handles().monitor.health().await.iter().any(is_shared).then_some(()) })
         .await;
 }

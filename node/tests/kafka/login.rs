@@ -28,7 +28,7 @@ pub const APIS: &[ApiKey] = &[
 const WRONG: i16 = ErrorCode::SaslAuthenticationFailed.code();
 
 pub async fn secure(node: &Node, change: SecurityChange) {
-    node.running.rooms().cluster.security().secure_one(&Caller::owner(), change).await.unwrap();
+    node.running.handles().cluster.security().secure_one(&Caller::owner(), change).await.unwrap();
 }
 
 /// The user's password is `pencil`.

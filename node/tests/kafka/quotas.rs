@@ -174,7 +174,7 @@ async fn a_connection_beyond_its_users_limit_is_closed() {
     let first = client_of(&node, "ann", None).await;
     for user in ["ann", "ANONYMOUS"] {
         let change = QuotaChange::new(QuotaEntity::of_user(user), [("max-connections", Some(1.0))]).unwrap();
-        node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
+        node.handles().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
     }
     let mut stranger = node.client().await;
     alter(&mut stranger, "user=ann max-connections").await;

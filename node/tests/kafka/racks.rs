@@ -35,7 +35,7 @@ async fn a_follower_serves_its_rack_and_only_the_leader_resets_offsets() {
         (records(only(&response)).len() == 1).then_some(())
     })
     .await;
-    assert!(follower.rooms().metrics().traffic.follower_fetched_bytes.get() > 0);
+    assert!(follower.handles().metrics().traffic.follower_fetched_bytes.get() > 0);
 
     for request in [fetch(0), fetch_in(leader_id, 0), fetch_in(follower_id, 2)] {
         let response = follower.client().await.call(12, &request).await;

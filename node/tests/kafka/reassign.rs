@@ -96,7 +96,7 @@ async fn a_higher_replication_factor_is_refused_if_the_replicas_do_not_fit() {
     until("one replica", || async { (replicas(&mut nodes[0].client().await).await == [1]).then_some(()) }).await;
 
     nodes[2].disk.set_free(300 << 20);
-    let is_reported = || nodes[0].rooms().disk_spaces().values().any(|disk| disk.free_bytes < disk.reserve_bytes);
+    let is_reported = || nodes[0].handles().disk_spaces().values().any(|disk| disk.free_bytes < disk.reserve_bytes);
     until("the report of node 3", || async { is_reported().then_some(()) }).await;
 
     let answer = client.call(1, &asked("t", &[(0, Some(&[1, 2, 3]))])).await;

@@ -151,8 +151,8 @@ async fn a_write_during_a_transfer_is_rejected_once_the_successor_is_known() {
         node.disk.set_fsync(Duration::from_millis(30), Duration::from_millis(30));
     }
 
-    let rooms = nodes[leader].rooms();
-    let group = rooms.image().topic("t").unwrap().partitions[0].group;
+    let handles = nodes[leader].handles();
+    let group = handles.image().topic("t").unwrap().partitions[0].group;
     let mut client = nodes[leader].client().await;
     let rejected = async {
         loop {
@@ -162,8 +162,8 @@ async fn a_write_during_a_transfer_is_rejected_once_the_successor_is_known() {
             }
         }
     };
-    let successor = nodes[other].rooms().node_id();
-    let admin = ClusterAdmin::node(rooms.cluster.clone());
+    let successor = nodes[other].handles().node_id();
+    let admin = ClusterAdmin::node(handles.cluster.clone());
     let (named, transferred) = tokio::join!(rejected, admin.transfer_group(group, successor));
     assert_eq!((named, transferred), (successor.0 as i32, Ok(())));
 }

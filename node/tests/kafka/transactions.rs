@@ -366,7 +366,7 @@ async fn a_producer_whose_epochs_run_out_gets_a_new_id_and_may_repeat_its_end() 
         let init = InitProducer { producer: None, timeout_ms: 1, timeout_max_ms: 1, fresh_id: -1 };
         let change = TransactionChange::Init(init);
         let command = TransactionCommand::Change { id: "tx".to_owned(), completed: None, change };
-        nodes[0].rooms().groups.group_command("tx", Permit::node(Command::Transaction(Named(command))))
+        nodes[0].handles().groups.group_command("tx", Permit::node(Command::Transaction(Named(command))))
     };
     for _ in 0..32_760 / 120 {
         assert!(join_all((0..120).map(|_| init())).await.iter().all(Result::is_ok));

@@ -67,7 +67,7 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
 
     for (name, default_type) in [("jobs", None), ("orders", None), ("jobs", Some("stream"))] {
         let metadata = VhostMetadata { default_queue_type: default_type.map(str::to_owned), ..Default::default() };
-        node.rooms().queues.topology().describe_vhost(&Caller::owner(), "/", metadata).await.unwrap();
+        node.handles().queues.topology().describe_vhost(&Caller::owner(), "/", metadata).await.unwrap();
         let mut worker = Frames::channel(&node).await;
         worker.declare(name, Table::default()).await;
         // The second refusal is on a channel that has declared nothing.
@@ -89,7 +89,7 @@ async fn only_the_connection_that_takes_a_stream_for_a_queue_must_say_where_it_s
 async fn each_of_many_policies_is_accepted_and_matches_only_its_own_name() {
     let node = start().await;
     run(&node, "XADD jobs.101 * task pay");
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     for number in 0..103 {
         let wanted = json!({
             "name": format!("p{number}"), "pattern": format!(r"^jobs\.{number}$"), "apply-to": "all", "priority": 0,
@@ -107,16 +107,16 @@ async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
     let node = start().await;
     add_orders(&node);
     run(&node, "XADD jobs * task pay");
-    let rooms = node.rooms();
+    let handles = node.handles();
     let set = async |name: &str, apply_to: &str, priority: i32, bytes: i64| {
         let wanted = json!({
             "name": name, "pattern": ".*", "apply-to": apply_to, "priority": priority,
             "definition": {"max-length-bytes": bytes},
         });
-        rooms.queues.topology().set_policy(&Caller::owner(), serde_json::from_value(wanted).unwrap()).await.unwrap();
+        handles.queues.topology().set_policy(&Caller::owner(), serde_json::from_value(wanted).unwrap()).await.unwrap();
     };
     let retention = |name: &str| {
-        let image = rooms.image();
+        let image = handles.image();
         Policies::default().retention(&image, image.topic(name).unwrap(), None)
     };
     let unlimited = [retention("jobs"), retention("orders")];
@@ -127,18 +127,18 @@ async fn a_policy_for_queues_that_wins_leaves_a_redis_stream_without_a_limit() {
 
     set("cap", "queues", 2, 100_000).await;
     assert_eq!(retention("jobs"), unlimited[0], "the stricter policy stays covered");
-    let reports = rooms.queues.topology().policy_reports();
+    let reports = handles.queues.topology().policy_reports();
     assert_eq!(reports[0].spared_redis_streams, ["jobs"]);
     assert!(reports.iter().all(|report| report.queues == 0), "{reports:?}");
 
     set("streams", "streams", 3, 100_000).await;
     assert_ne!(retention("jobs"), unlimited[0]);
-    assert!(rooms.queues.topology().policy_reports()[0].spared_redis_streams.is_empty());
+    assert!(handles.queues.topology().policy_reports()[0].spared_redis_streams.is_empty());
 }
 
 async fn await_consumers(node: &Node, name: &str, count: u64) {
     until("the count of consumers", || async {
-        let reports = node.rooms().queues.reports().queues().await;
+        let reports = node.handles().queues.reports().queues().await;
         let stats = reports.into_iter().find(|report| report.name == name)?.stats?;
         (stats.counts.consumers == count).then_some(())
     })

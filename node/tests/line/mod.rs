@@ -25,7 +25,7 @@ async fn start() -> Vec<Node> {
 
 /// Returns what `begin` does, once that has made a worker wait for the cursor `crew`.
 async fn waiting<T>(node: &Node, name: &str, begin: impl FnOnce() -> T) -> T {
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     let cursor = until("the stream", async || queues.streams().get(name).ok().flatten()).await.cursor("crew");
     let worker = begin();
     until("a waiting worker", async || (queues.delivery().waiting_for(&cursor) == 1).then_some(())).await;
@@ -84,9 +84,9 @@ async fn workers_at_three_nodes_share_single_jobs_and_bursts() {
 async fn blocked_readers_line_up_at_a_new_leader() {
     let mut nodes = start().await;
     run(&nodes[0], "XGROUP CREATE jobs crew 0 MKSTREAM");
-    let rooms = nodes[0].rooms();
-    let log = until("the stream", async || rooms.queues.streams().get("jobs").ok().flatten()).await.group();
-    let leader = until("a leader", async || rooms.leader(log).node).await;
+    let handles = nodes[0].handles();
+    let log = until("the stream", async || handles.queues.streams().get("jobs").ok().flatten()).await.group();
+    let leader = until("a leader", async || handles.leader(log).node).await;
     let leader = nodes.remove(nodes.iter().position(|node| node.id.unsigned_abs() == leader.0).unwrap());
 
     let mut readers = Vec::new();

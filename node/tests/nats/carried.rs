@@ -21,11 +21,19 @@ fn ack_and_pull(client: &mut Nats, job: &Message, inbox: &str, request: &str) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
     let node = start_with_doors(Formats::OURS).await;
-    let stream = create(node.rooms(), "jobs").await;
-    append(node.rooms(), &stream, "job").await;
+    let stream = create(node.handles(), "jobs").await;
+    append(node.handles(), &stream, "job").await;
     let applied = async || {
         let first = ReadRange::tail(RangeBound::START, 1);
-        node.rooms().queues.delivery().streams().read(&Permit::node(stream.clone()), first).await.unwrap().seen.applied
+        node.handles()
+            .queues
+            .delivery()
+            .streams()
+            .read(&Permit::node(stream.clone()), first)
+            .await
+            .unwrap()
+            .seen
+            .applied
     };
 
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
@@ -37,7 +45,7 @@ async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
     // On a slow machine the pull may come too late, or an acknowledgement may be sent twice.
     for round in 0.. {
         assert!(round < 500, "each round has two entries");
-        append(node.rooms(), &stream, "job").await;
+        append(node.handles(), &stream, "job").await;
         let before = applied().await;
         job = ack_and_pull(&mut client, &job, &inbox, r#"{"batch": 1, "expires": 30000000000}"#);
         assert_eq!(job.status(), "");
@@ -53,7 +61,7 @@ async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
     // Nor does a client that sends nothing more, or one that closes at once.
     let mut other = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     for _ in 0..3 {
-        append(node.rooms(), &stream, "job").await;
+        append(node.handles(), &stream, "job").await;
     }
     let job = client.request(Message::new(NEXT, "1")).unwrap();
     client.send(&format!("PUB {} 0\r\n\r\n", job.reply));

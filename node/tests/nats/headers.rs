@@ -41,7 +41,7 @@ async fn a_kafka_client_cannot_pass_for_a_nats_publisher() {
     assert_eq!(client.request(Message::new("jobs", "first")).unwrap().json()["seq"], 1);
 
     let mut batch = marked(BatchBuilder::new(Compression::None));
-    let now_ms = node.rooms().clock().stamp_ms();
+    let now_ms = node.handles().clock().stamp_ms();
     batch.push_with_headers(now_ms, Some(b"jobs"), Some(b"body"), &[(b"two words", None), (b"Status", Some(b"404"))]);
     let written = node.client().await.call(9, &produce("jobs", 0, batch.build().unwrap())).await;
     assert_eq!(produced(&written).error_code, 0);

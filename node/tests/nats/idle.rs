@@ -40,10 +40,10 @@ fn work(client: &mut Nats) {
 }
 
 async fn applied(node: &Node) -> u64 {
-    let image = node.rooms().image();
+    let image = node.handles().image();
     let log = StreamHandle::of_partition(&image, image.topic("jobs").unwrap(), PartitionIndex(0)).unwrap();
     let end = ReadRange::tail(RangeBound::END, 0);
-    node.rooms().queues.delivery().streams().read(&Permit::node(log), end).await.unwrap().seen.applied
+    node.handles().queues.delivery().streams().read(&Permit::node(log), end).await.unwrap().seen.applied
 }
 
 #[tokio::test(flavor = "multi_thread")]

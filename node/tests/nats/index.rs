@@ -12,7 +12,7 @@ const MESSAGES: u64 = 6_001;
 
 /// Counts the rows of the index, its head included.
 fn index_rows(node: &Node) -> usize {
-    node.disk.derived_rows(node.rooms().queues.streams().get("events").unwrap().unwrap().group())
+    node.disk.derived_rows(node.handles().queues.streams().get("events").unwrap().unwrap().group())
 }
 
 fn found(client: &mut Nats, request: &Value) -> Value {

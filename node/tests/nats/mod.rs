@@ -28,7 +28,7 @@ use crate::support::node::{Node, start_three_with_extras, start_with_doors, unti
 
 /// The value of the line of `/metrics` that begins with `series`.
 fn metric(node: &Node, series: &str) -> u64 {
-    let metrics = node.rooms().metrics().encode();
+    let metrics = node.handles().metrics().encode();
     metrics.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or(0)
 }
 
@@ -78,7 +78,7 @@ async fn a_get_reads_little_of_the_log_beyond_its_message() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_of_any_name_is_delivered_and_acknowledged() {
     let node = start_with_doors(Formats::OURS).await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
 
     // The key, the subject of its messages, and whether the key is a word of a subject.
@@ -88,9 +88,9 @@ async fn a_log_of_any_name_is_delivered_and_acknowledged() {
         ("a.b:c", "a.b:c.kafka", false),
         ("a:*>\x01", "a:*>\x01.kafka", true),
     ] {
-        let stream = create(rooms, key).await;
-        append(rooms, &stream, "no subject").await;
-        let topic = rooms.image().topic_by_id(stream.queue().topic).unwrap().name.clone();
+        let stream = create(handles, key).await;
+        append(handles, &stream, "no subject").await;
+        let topic = handles.image().topic_by_id(stream.queue().topic).unwrap().name.clone();
         let name = if is_word { key } else { topic.as_str() };
 
         let config = json!({"config": {"durable_name": "crew", "ack_policy": "explicit"}});
@@ -110,7 +110,7 @@ async fn a_drained_node_is_ready_and_so_keeps_a_new_client() {
     let mut extras = Extras::default();
     extras.nats.bind = Some(([127, 0, 0, 1], 0).into());
     let nodes = start_three_with_extras(&extras, |_| {}).await;
-    let drained = nodes[2].rooms();
+    let drained = nodes[2].handles();
     let cluster = drained.cluster.operated_by(&Caller::owner()).unwrap();
     until("the drain", async || cluster.drain(NodeId(3), true).await.ok()).await;
     until("its duty", async || drained.image().duty(NodeId(3)).map(drop)).await;

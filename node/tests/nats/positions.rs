@@ -76,7 +76,7 @@ async fn waiting_pulls_keep_their_order_through_an_update_and_a_deletion() {
 async fn a_peek_and_a_seek_show_only_what_the_filter_passes() {
     let (node, mut client) = start_with_formats(Formats::OURS, 3).await;
     put_consumer(&mut client, "crew", json!({"ack_policy": "explicit", "filter_subject": "jobs.2"}));
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     let cursor = Permit::node(queues.streams().get("jobs").unwrap().unwrap().cursor("crew"));
 
     let administration = queues.delivery().administration();

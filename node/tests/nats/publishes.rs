@@ -96,7 +96,7 @@ async fn only_messages_with_an_id_fill_the_duplicate_window() {
     client.request(Message::new("shop.paid", "").with_headers("Nats-Msg-Id: 7")).unwrap();
 
     until("a count of one id", || async {
-        Box::pin(node.rooms().monitor.show_health()).await;
+        Box::pin(node.handles().monitor.show_health()).await;
         (metric(&node, r#"flotilla_limit_used{limit="message_ids"}"#) == 1).then_some(())
     })
     .await;

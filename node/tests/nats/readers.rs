@@ -44,14 +44,14 @@ fn numbers(message: &Message) -> [u64; 3] {
 }
 
 fn log(node: &Node) -> StreamHandle {
-    let image = node.rooms().image();
+    let image = node.handles().image();
     StreamHandle::of_partition(&image, image.topic("KV").unwrap(), PartitionIndex(0)).unwrap()
 }
 
 /// The Raft index that the bucket's leader has applied.
 async fn entries(node: &Node) -> u64 {
     let stream = Permit::node(log(node));
-    node.rooms()
+    node.handles()
         .queues
         .delivery()
         .streams()
@@ -182,7 +182,7 @@ async fn a_watcher_goes_on_after_its_leaders_death_without_a_gap_or_a_repeat() {
     extras.nats.bind = Some(([127, 0, 0, 1], 0).into());
     let mut nodes = start_three_with_extras(&extras, |_| {}).await;
     put(&mut bucket(&nodes[0], 5), "key", "first");
-    let leader = until("a leader", async || nodes[0].rooms().leader(log(&nodes[0]).group()).node).await;
+    let leader = until("a leader", async || nodes[0].handles().leader(log(&nodes[0]).group()).node).await;
     let place = nodes.iter().position(|node| node.id.unsigned_abs() == leader.0).unwrap();
     let leader = nodes.remove(place);
 

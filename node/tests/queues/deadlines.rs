@@ -17,14 +17,14 @@ const LED: Duration = Duration::from_secs(4);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_expires_by_its_last_renewal_and_a_new_leader_counts_on() {
     let mut nodes = start_three().await;
-    let stream = create(nodes[0].rooms(), "chat").await;
+    let stream = create(nodes[0].handles(), "chat").await;
     let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
-    let (leader, rooms) = (leader.id, other.rooms().clone());
-    let streams = rooms.queues.delivery().streams();
+    let (leader, handles) = (leader.id, other.handles().clone());
+    let streams = handles.queues.delivery().streams();
     let described = Permit::node(stream.clone());
     let deletable = Permit::node(stream);
 
-    let queue = StreamHandle::from_queue(declare(&rooms, "jobs", Arguments::default()).await);
+    let queue = StreamHandle::from_queue(declare(&handles, "jobs", Arguments::default()).await);
     let refused = streams.renew_stream(&Permit::node(queue), Lifetime::default(), Some(1)).await;
     assert!(matches!(refused, Err(StreamError::Kind(_))), "{refused:?}");
 
@@ -39,7 +39,7 @@ async fn a_stream_expires_by_its_last_renewal_and_a_new_leader_counts_on() {
     sleep_until(renewed + LED).await;
     let place = nodes.iter().position(|node| node.id == leader).expect("the leader");
     nodes.remove(place).running.kill().await;
-    until("the deletion", || async { matches!(rooms.queues.streams().get("chat"), Ok(None)).then_some(()) }).await;
+    until("the deletion", || async { matches!(handles.queues.streams().get("chat"), Ok(None)).then_some(()) }).await;
     assert!((TTL..TTL + LED).contains(&renewed.elapsed()), "{:?}", renewed.elapsed());
     assert_eq!(streams.stream_lifetime(&described).await, Err(StreamError::Deleted));
 }

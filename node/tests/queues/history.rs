@@ -21,21 +21,21 @@ const BYTES: u64 = 1_000 * MESSAGES as u64;
 const A_LOOK: Duration = Duration::from_millis(2_500);
 
 async fn filled(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
-    let queue = declare(node.rooms(), name, arguments).await;
+    let queue = declare(node.handles(), name, arguments).await;
     for _ in 0..MESSAGES / 5 {
-        publish(node.rooms(), &queue, vec![".".repeat(1_000); 5]).await;
+        publish(node.handles(), &queue, vec![".".repeat(1_000); 5]).await;
     }
     queue
 }
 
 async fn purged(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
     let queue = filled(node, name, arguments).await;
-    node.rooms().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
+    node.handles().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
     queue
 }
 
 async fn history(node: &Node, queue: &Queue) -> u64 {
-    until("the leader", || async { node.rooms().queues.reports().queue(queue).await.details.history_bytes }).await
+    until("the leader", || async { node.handles().queues.reports().queue(queue).await.details.history_bytes }).await
 }
 
 async fn until_history_is_below(node: &Node, queue: &Queue, bytes: u64) {
@@ -44,7 +44,7 @@ async fn until_history_is_below(node: &Node, queue: &Queue, bytes: u64) {
 
 /// Leaves so many tenths of its floor free on the node's disk.
 fn leave_free(node: &Node, tenths: u64) {
-    node.disk.set_free(node.rooms().config().storage.disk_free_bytes_min / 10 * tenths);
+    node.disk.set_free(node.handles().config().storage.disk_free_bytes_min / 10 * tenths);
 }
 
 async fn commit_on(node: &Node, topic: &'static str) {
@@ -59,7 +59,7 @@ async fn commit_on(node: &Node, topic: &'static str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_history_that_nobody_asked_for_gives_way_and_a_trim_frees_the_rest() {
     let node = start().await;
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     node.topic("older", 1).await;
     let plain = purged(&node, "plain", Arguments::default()).await;
     let waiting = filled(&node, "waiting", Arguments::default()).await;
@@ -114,7 +114,7 @@ async fn the_alarm_names_the_setting_and_the_largest_topic_while_history_stays()
     sleep(A_LOOK).await;
 
     let warnings =
-        until("the alarm", || async { node.rooms().monitor.health().await.first().map(|one| one.advice()) }).await;
+        until("the alarm", || async { node.handles().monitor.health().await.first().map(|one| one.advice()) }).await;
     assert!(
         warnings.contains("topics on the node are jobs (") && warnings.contains(&format!("{RECLAIM_HISTORY}=true")),
         "{warnings}"
@@ -136,9 +136,9 @@ async fn history_stays_while_reported_space_is_reclaimed_and_goes_when_the_rewri
     assert!(history(&node, &queue).await > BYTES);
 
     let advice =
-        until("the alarm", || async { node.rooms().monitor.health().await.first().map(|one| one.advice()) }).await;
+        until("the alarm", || async { node.handles().monitor.health().await.first().map(|one| one.advice()) }).await;
     assert!(advice.contains("1.0 GiB of reclaimable data"), "{advice}");
-    let disk = node.rooms().cluster.nodes().list_with_state().await[0].disk.unwrap();
+    let disk = node.handles().cluster.nodes().list_with_state().await[0].disk.unwrap();
     assert_eq!(disk.reclaimable_bytes, 1 << 30);
     assert!((BYTES..1 << 30).contains(&disk.live_bytes), "{disk:?}");
 
@@ -149,20 +149,20 @@ async fn history_stays_while_reported_space_is_reclaimed_and_goes_when_the_rewri
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_disk() {
     let node = start_with(|config| config.storage.retention_check = Duration::from_millis(100)).await;
-    declare(node.rooms(), "jobs", Arguments::default()).await;
+    declare(node.handles(), "jobs", Arguments::default()).await;
     // The test's records are from 1970, and must not expire.
     let mut client = node.client().await;
     set_config(&mut client, (2, "jobs"), &[("segment.bytes", "8192"), ("retention.ms", "-1")]).await;
     sleep(Duration::from_millis(300)).await;
     let queue = filled(&node, "jobs", Arguments::default()).await;
-    let mut holder = Consumer::of(node.rooms(), &queue, 1).await;
+    let mut holder = Consumer::of(node.handles(), &queue, 1).await;
     let held = holder.next().await;
-    node.rooms().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
+    node.handles().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
 
     leave_free(&node, 5);
-    until("a full disk", || async { node.rooms().is_disk_full().then_some(()) }).await;
+    until("a full disk", || async { node.handles().is_disk_full().then_some(()) }).await;
     assert!(
-        node.rooms()
+        node.handles()
             .queues
             .history()
             .trim(&Caller::owner(), &Permit::node(queue.clone()), false)
@@ -182,14 +182,14 @@ async fn a_trim_frees_the_history_behind_an_unacknowledged_message_on_a_full_dis
 async fn a_disk_quota_frees_the_history_behind_an_unacknowledged_message_in_the_open_segment() {
     let node = start_with(|config| config.storage.retention_check = Duration::from_millis(100)).await;
     let queue = filled(&node, "jobs", Arguments::default()).await;
-    let mut holder = Consumer::of(node.rooms(), &queue, 1).await;
+    let mut holder = Consumer::of(node.handles(), &queue, 1).await;
     let held = holder.next().await;
-    node.rooms().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
+    node.handles().queues.delivery().queues().purge(&Permit::node(queue.clone())).await.unwrap();
 
     let tenant = QuotaEntity::of_topic_prefix("jobs");
     let change = QuotaChange::new(tenant.clone(), [("max-disk-bytes", Some(BYTES as f64 / 2.0))]).unwrap();
-    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
-    until("room", async || node.rooms().disk_quotas().used_bytes(&tenant).filter(|used| *used < BYTES / 2)).await;
+    node.handles().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
+    until("room", async || node.handles().disk_quotas().used_bytes(&tenant).filter(|used| *used < BYTES / 2)).await;
 
     holder.settle(&held, AGAIN);
     assert_eq!(holder.next().await.offset, 0);
@@ -205,14 +205,14 @@ async fn a_follower_reclaims_history_but_not_while_a_coordinator_is_away() {
     follower.disk.free();
 
     set_cluster_config(&mut nodes[0].client().await, &[("offsets.topic.replication.factor", "1")]).await;
-    nodes[0].rooms().groups.coordinator("readers").await.unwrap();
+    nodes[0].handles().groups.coordinator("readers").await.unwrap();
     let second = purged(&nodes[0], "second", Arguments::default()).await;
     nodes.remove(2).running.stop().await;
     leave_free(&nodes[0], 14);
     sleep(2 * A_LOOK).await;
     assert!(history(&nodes[0], &second).await > BYTES);
     assert_eq!(
-        nodes[0].rooms().queues.history().trim(&Caller::owner(), &Permit::node(second.clone()), false).await,
+        nodes[0].handles().queues.history().trim(&Caller::owner(), &Permit::node(second.clone()), false).await,
         Err(NotTrimmed::GroupsUnknown)
     );
 }
@@ -230,10 +230,10 @@ async fn a_disk_quota_deletes_only_its_tenants_history_and_only_what_a_full_disk
     commit_on(&node, "shop.read").await;
 
     let change = QuotaChange::new(QuotaEntity::of_topic_prefix("shop."), [("max-disk-bytes", Some(1.0))]).unwrap();
-    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
+    node.handles().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
     until_history_is_below(&node, &plain, 1).await;
     for queue in &kept {
         assert!(history(&node, queue).await > BYTES, "{}", queue.name);
     }
-    assert_eq!(node.rooms().queues.delivery().queues().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
+    assert_eq!(node.handles().queues.delivery().queues().counts(&waiting).await.unwrap().ready, MESSAGES as u64);
 }

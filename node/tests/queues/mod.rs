@@ -18,11 +18,11 @@ use model::controller::topology::{Arguments, ExchangeSpec, Queue, QueueSpec};
 use model::cursor::ackset::Verdict;
 use model::exchange::{Binding, Destination, ExchangeKind};
 use node::access::{Caller, Permit};
+use node::handles::NodeHandles;
 use node::message::Content;
 use node::queues::{
     ConsumeError, ConsumerSpec, Delivered, Message, PublishError, PublishOptions, QueueEvent, QueueStats, Subscription,
 };
-use node::rooms::Rooms;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use wire::amqp::{Properties, ShortStr};
@@ -59,18 +59,18 @@ pub fn text(delivered: &Delivered) -> String {
     String::from_utf8(content(delivered).body.to_vec()).expect("text")
 }
 
-pub async fn declare(rooms: &Rooms, name: &str, arguments: Arguments) -> Arc<Queue> {
+pub async fn declare(handles: &NodeHandles, name: &str, arguments: Arguments) -> Arc<Queue> {
     let spec = QueueSpec { durable: true, arguments, ..QueueSpec::default() };
     until("the controller", || async {
-        rooms.queues.topology().declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
+        handles.queues.topology().declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
     })
     .await
 }
 
-pub async fn publish(rooms: &Rooms, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
+pub async fn publish(handles: &NodeHandles, queue: &Arc<Queue>, texts: impl IntoIterator<Item = String>) {
     let outcomes = texts
         .into_iter()
-        .map(|text| rooms.queues.delivery().queues().publish_to(Permit::node(queue.clone()), message(&text)));
+        .map(|text| handles.queues.delivery().queues().publish_to(Permit::node(queue.clone()), message(&text)));
     for outcome in join_all(outcomes.collect::<Vec<_>>()).await {
         outcome.expect("a confirmed message");
     }
@@ -88,9 +88,9 @@ fn spec(credit: u32) -> ConsumerSpec {
 }
 
 impl Consumer {
-    pub async fn of(rooms: &Rooms, queue: &Arc<Queue>, credit: u32) -> Self {
+    pub async fn of(handles: &NodeHandles, queue: &Arc<Queue>, credit: u32) -> Self {
         let (told, events) = mpsc::channel(4);
-        let subscription = rooms
+        let subscription = handles
             .queues
             .delivery()
             .queues()
@@ -139,7 +139,7 @@ pub fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
 
 /// The node that leads the queue, and one that does not.
 pub async fn leader_and_other<'a>(nodes: &'a [Node], queue: &Queue) -> (&'a Node, &'a Node) {
-    let leads = |node: &&Node| node.rooms().leader(queue.partition_group).node.map(|id| id.0 as i32) == Some(node.id);
+    let leads = |node: &&Node| node.handles().leader(queue.partition_group).node.map(|id| id.0 as i32) == Some(node.id);
     let leader = until("a leader", || async { nodes.iter().find(leads) }).await;
     (leader, nodes.iter().find(|node| node.id != leader.id).expect("three nodes"))
 }
@@ -147,10 +147,10 @@ pub async fn leader_and_other<'a>(nodes: &'a [Node], queue: &Queue) -> (&'a Node
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_come_in_order_and_back_to_their_places() {
     let node = start().await;
-    let rooms = node.rooms();
-    let queue = declare(rooms, "orders", Arguments::default()).await;
-    publish(rooms, &queue, numbers(0..20)).await;
-    let mut one = Consumer::of(rooms, &queue, 5).await;
+    let handles = node.handles();
+    let queue = declare(handles, "orders", Arguments::default()).await;
+    publish(handles, &queue, numbers(0..20)).await;
+    let mut one = Consumer::of(handles, &queue, 5).await;
     let first = one.take(5).await;
     assert_eq!(texts(&first), numbers(0..5));
     assert!(first.iter().all(|delivered| !delivered.redelivered && delivered.failures == 0));
@@ -167,10 +167,10 @@ async fn messages_come_in_order_and_back_to_their_places() {
     };
     assert_eq!((later.offset, later.redelivered, later.failures), (1, true, 1));
     drop(one);
-    let queues = rooms.queues.delivery().queues();
+    let queues = handles.queues.delivery().queues();
     // A consumer that subscribes before all messages are requeued would get later messages first.
     until("all back", || async { queues.counts(&queue).await.ok().filter(|counts| counts.unacked == 0) }).await;
-    let mut two = Consumer::of(rooms, &queue, 100).await;
+    let mut two = Consumer::of(handles, &queue, 100).await;
     let counts = until("all", || async { queues.counts(&queue).await.ok().filter(|counts| counts.ready == 0) }).await;
     assert_eq!(counts.consumers, 1);
     let rest = two.take(counts.unacked as usize).await;
@@ -183,11 +183,11 @@ async fn messages_come_in_order_and_back_to_their_places() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_is_a_gateway() {
     let nodes = start_three().await;
-    let queue = declare(nodes[0].rooms(), "jobs", Arguments::default()).await;
+    let queue = declare(nodes[0].handles(), "jobs", Arguments::default()).await;
     let (leader, other) = leader_and_other(&nodes, &queue).await;
-    publish(other.rooms(), &queue, numbers(0..50)).await;
-    let mut far = Consumer::of(other.rooms(), &queue, 10).await;
-    let mut near = Consumer::of(leader.rooms(), &queue, 10).await;
+    publish(other.handles(), &queue, numbers(0..50)).await;
+    let mut far = Consumer::of(other.handles(), &queue, 10).await;
+    let mut near = Consumer::of(leader.handles(), &queue, 10).await;
     let mut seen = BTreeSet::new();
     while seen.len() < 50 {
         let (consumer, delivered) = tokio::select! {
@@ -198,7 +198,7 @@ async fn any_node_is_a_gateway() {
         consumer.settle(&delivered, Verdict::Accept);
     }
     let counts = until("an end", || async {
-        other.rooms().queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
+        other.handles().queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.consumers), (0, 2));
@@ -207,19 +207,19 @@ async fn any_node_is_a_gateway() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_lets_consumers_keep_what_they_hold() {
     let mut nodes = start_three().await;
-    let queue = declare(nodes[0].rooms(), "work", Arguments::default()).await;
+    let queue = declare(nodes[0].handles(), "work", Arguments::default()).await;
     let (leader, other) = leader_and_other(&nodes, &queue).await;
     let (leader, other) = (leader.id, other.id);
     let place = |nodes: &[Node], id| nodes.iter().position(|node| node.id == id).expect("the node is there");
     let gateway = place(&nodes, other);
     let gateway = nodes.remove(gateway);
-    publish(gateway.rooms(), &queue, numbers(0..30)).await;
-    let mut holds = Consumer::of(gateway.rooms(), &queue, 10).await;
+    publish(gateway.handles(), &queue, numbers(0..30)).await;
+    let mut holds = Consumer::of(gateway.handles(), &queue, 10).await;
     let held = holds.take(10).await;
     nodes.remove(place(&nodes, leader));
     let began = Instant::now();
     held[..5].iter().for_each(|delivered| holds.settle(delivered, Verdict::Accept));
-    let mut eager = Consumer::of(gateway.rooms(), &queue, 100).await;
+    let mut eager = Consumer::of(gateway.handles(), &queue, 100).await;
     let mut seen = BTreeSet::new();
     while seen.len() < 20 {
         let (consumer, delivered) = tokio::select! {
@@ -233,7 +233,7 @@ async fn a_new_leader_lets_consumers_keep_what_they_hold() {
     eprintln!("all was delivered {:?} after the leader went", began.elapsed());
     held[5..].iter().for_each(|delivered| holds.settle(delivered, Verdict::Accept));
     let counts = until("an end", || async {
-        gateway.rooms().queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
+        gateway.handles().queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.unacked == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.consumers), (0, 2));
@@ -244,18 +244,18 @@ async fn a_new_leader_lets_consumers_keep_what_they_hold() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_wait_expire_and_come_by_priority() {
     let node = start().await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let arguments = Arguments { max_priority: Some(5), ..Arguments::default() };
-    let queue = declare(rooms, "timed", arguments).await;
+    let queue = declare(handles, "timed", arguments).await;
     let late = says(PublishOptions { delay_ms: Some(400), ..PublishOptions::default() }, "late");
     let short = says(PublishOptions { ttl_ms: Some(50), ..PublishOptions::default() }, "short");
     let high = says(PublishOptions { priority: Some(9), ..PublishOptions::default() }, "high");
-    let queues = rooms.queues.delivery().queues();
+    let queues = handles.queues.delivery().queues();
     for message in [message("plain"), late, short, high] {
         queues.publish_to(Permit::node(queue.clone()), message).await.expect("confirmed");
     }
     sleep(Duration::from_millis(100)).await;
-    let mut consumer = Consumer::of(rooms, &queue, 1).await;
+    let mut consumer = Consumer::of(handles, &queue, 1).await;
     let mut came = Vec::new();
     for _ in 0..3 {
         let delivered = consumer.next().await;
@@ -270,24 +270,24 @@ async fn messages_wait_expire_and_come_by_priority() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_queues_drop_or_refuse() {
     let node = start().await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let bounded = Arguments { max_length: Some(3), ..Arguments::default() };
-    let drops = declare(rooms, "drops", bounded.clone()).await;
-    publish(rooms, &drops, numbers(0..10)).await;
-    let queues = rooms.queues.delivery().queues();
+    let drops = declare(handles, "drops", bounded.clone()).await;
+    publish(handles, &drops, numbers(0..10)).await;
+    let queues = handles.queues.delivery().queues();
     until("three", || async { queues.counts(&drops).await.ok().filter(|counts| counts.ready == 3) }).await;
-    let mut consumer = Consumer::of(rooms, &drops, 9).await;
+    let mut consumer = Consumer::of(handles, &drops, 9).await;
     assert_eq!(texts(&consumer.take(3).await), numbers(7..10));
     let overflow = model::controller::topology::Overflow::RejectPublish;
-    let refuses = declare(rooms, "refuses", Arguments { overflow, ..bounded }).await;
-    publish(rooms, &refuses, numbers(0..3)).await;
+    let refuses = declare(handles, "refuses", Arguments { overflow, ..bounded }).await;
+    publish(handles, &refuses, numbers(0..3)).await;
     assert_eq!(
         queues.publish_to(Permit::node(refuses.clone()), message("one too many")).await,
         Err(PublishError::Rejected)
     );
     let readable = Permit::node(refuses.clone());
     assert_eq!(queues.purge(&readable).await, Ok(3));
-    publish(rooms, &refuses, numbers(3..4)).await;
+    publish(handles, &refuses, numbers(3..4)).await;
     let got = queues.get(&readable).await.expect("an answer").expect("a message");
     assert_eq!((text(&got.delivered), got.remaining), ("3".to_owned(), 0));
     assert!(queues.get(&readable).await.expect("an answer").is_none());
@@ -303,14 +303,16 @@ async fn full_queues_drop_or_refuse() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_arrive_once_with_their_history() {
     let nodes = start_three().await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     let exchange = ExchangeSpec { kind: ExchangeKind::Fanout, durable: true, ..ExchangeSpec::default() };
     until("the controller", || async {
-        rooms.queues.topology().declare_exchange(&Caller::owner(), "/", "dlx", exchange.clone()).await.ok()
+        handles.queues.topology().declare_exchange(&Caller::owner(), "/", "dlx", exchange.clone()).await.ok()
     })
     .await;
-    let graves =
-        [declare(rooms, "grave-1", Arguments::default()).await, declare(rooms, "grave-2", Arguments::default()).await];
+    let graves = [
+        declare(handles, "grave-1", Arguments::default()).await,
+        declare(handles, "grave-2", Arguments::default()).await,
+    ];
     for grave in &graves {
         let binding = Binding {
             source: "dlx".to_owned(),
@@ -318,14 +320,14 @@ async fn dead_letters_arrive_once_with_their_history() {
             key: String::new(),
             arguments: Default::default(),
         };
-        rooms.queues.topology().bind(&Caller::owner(), "/", binding).await.expect("bound");
+        handles.queues.topology().bind(&Caller::owner(), "/", binding).await.expect("bound");
     }
     let arguments =
         Arguments { dead_letter_exchange: Some("dlx".to_owned()), delivery_limit: Some(1), ..Arguments::default() };
-    let queue = declare(rooms, "mortal", arguments).await;
+    let queue = declare(handles, "mortal", arguments).await;
     let (leader, _) = leader_and_other(&nodes, &queue).await;
-    publish(leader.rooms(), &queue, numbers(0..40)).await;
-    let mut consumer = Consumer::of(leader.rooms(), &queue, 100).await;
+    publish(leader.handles(), &queue, numbers(0..40)).await;
+    let mut consumer = Consumer::of(leader.handles(), &queue, 100).await;
     for delivered in consumer.take(40).await {
         let verdict = match delivered.offset % 2 {
             0 => Verdict::Reject(model::cursor::ackset::Reason::Rejected),
@@ -338,7 +340,7 @@ async fn dead_letters_arrive_once_with_their_history() {
         consumer.settle(&again, AGAIN);
     }
     for grave in &graves {
-        let mut mourner = Consumer::of(rooms, grave, 100).await;
+        let mut mourner = Consumer::of(handles, grave, 100).await;
         let dead = mourner.take(40).await;
         assert_eq!(texts(&dead).into_iter().collect::<BTreeSet<_>>().len(), 40, "each once");
         for delivered in &dead {
@@ -349,7 +351,7 @@ async fn dead_letters_arrive_once_with_their_history() {
         mourner.hears_nothing().await;
     }
     let counts = until("an end", || async {
-        rooms.queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.dead_pending == 0)
+        handles.queues.delivery().queues().counts(&queue).await.ok().filter(|c| c.dead_pending == 0)
     })
     .await;
     assert_eq!((counts.ready, counts.unacked), (0, 0));
@@ -358,41 +360,41 @@ async fn dead_letters_arrive_once_with_their_history() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queues_end_by_their_own_rules() {
     let node = start().await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let spec = QueueSpec { auto_delete: true, ..QueueSpec::default() };
     let queue = until("one", || async {
-        rooms.queues.topology().declare_queue(&Caller::owner(), "/", "brief", spec.clone()).await.ok()
+        handles.queues.topology().declare_queue(&Caller::owner(), "/", "brief", spec.clone()).await.ok()
     })
     .await;
-    let first = Consumer::of(rooms, &queue, 1).await;
-    let mut second = Consumer::of(rooms, &queue, 1).await;
+    let first = Consumer::of(handles, &queue, 1).await;
+    let mut second = Consumer::of(handles, &queue, 1).await;
     drop(first);
     second.hears_nothing().await;
     drop(second);
-    until("its end", || async { rooms.queues.topology().queue("/", "brief").is_none().then_some(()) }).await;
+    until("its end", || async { handles.queues.topology().queue("/", "brief").is_none().then_some(()) }).await;
     let (told, _events) = mpsc::channel(1);
-    let queues = rooms.queues.delivery().queues();
+    let queues = handles.queues.delivery().queues();
     let refused = queues.consume(&Permit::node(queue.clone()), self::spec(1), told).await;
     assert_eq!(refused.err(), Some(ConsumeError::NotFound));
 
-    let idle = declare(rooms, "idle", Arguments { expires_ms: Some(2_000), ..Arguments::default() }).await;
-    let mut consumer = Consumer::of(rooms, &idle, 1).await;
+    let idle = declare(handles, "idle", Arguments { expires_ms: Some(2_000), ..Arguments::default() }).await;
+    let mut consumer = Consumer::of(handles, &idle, 1).await;
     sleep(Duration::from_millis(2_500)).await;
     consumer.hears_nothing().await;
     drop(consumer);
-    until("its end", || async { rooms.queues.topology().queue("/", "idle").is_none().then_some(()) }).await;
+    until("its end", || async { handles.queues.topology().queue("/", "idle").is_none().then_some(()) }).await;
 
     let limited = Arguments { expires_ms: Some(2_000), max_length_bytes: Some(100), ..Arguments::default() };
-    let fed = declare(rooms, "fed", limited).await;
+    let fed = declare(handles, "fed", limited).await;
     until("its end, since publishing is no use", || async {
         let published = queues.publish_to(Permit::node(fed.clone()), message("more")).await;
         (published == Err(PublishError::NotFound)).then_some(())
     })
     .await;
 
-    let gone = declare(rooms, "gone", Arguments::default()).await;
-    let mut consumer = Consumer::of(rooms, &gone, 1).await;
-    rooms.queues.topology().delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
+    let gone = declare(handles, "gone", Arguments::default()).await;
+    let mut consumer = Consumer::of(handles, &gone, 1).await;
+    handles.queues.topology().delete_queue(&Caller::owner(), "/", "gone").await.expect("deleted");
     let heard = timeout(WAIT_TIMEOUT, consumer.events.recv()).await.expect("in time");
     assert!(matches!(heard, Some(QueueEvent::Cancelled(_))), "{heard:?}");
     assert_eq!(queues.publish_to(Permit::node(gone.clone()), message("late")).await, Err(PublishError::NotFound));
@@ -402,20 +404,25 @@ async fn queues_end_by_their_own_rules() {
 #[tokio::test]
 async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
     let nodes = start_three().await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     for name in numbers(0..10) {
-        let queue = declare(rooms, &name, Arguments::default()).await;
-        publish(rooms, &queue, ["first".to_owned()]).await;
+        let queue = declare(handles, &name, Arguments::default()).await;
+        publish(handles, &queue, ["first".to_owned()]).await;
         let refused = async |node: &Node| loop {
-            if let Err(error) =
-                node.rooms().queues.delivery().queues().publish_to(Permit::node(queue.clone()), message("again")).await
+            if let Err(error) = node
+                .handles()
+                .queues
+                .delivery()
+                .queues()
+                .publish_to(Permit::node(queue.clone()), message("again"))
+                .await
             {
                 return error;
             }
         };
         let publishing = join_all(nodes.iter().cycle().take(30).map(refused));
         let owner = Caller::owner();
-        let (errors, deleted) = futures::join!(publishing, rooms.queues.topology().delete_queue(&owner, "/", &name));
+        let (errors, deleted) = futures::join!(publishing, handles.queues.topology().delete_queue(&owner, "/", &name));
         deleted.expect("deleted");
         assert!(errors.iter().all(|error| *error == PublishError::NotFound), "{errors:?}");
     }
@@ -424,11 +431,11 @@ async fn a_publish_during_the_deletion_of_its_queue_fails_with_not_found() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_tells_how_a_queue_stands() {
     let mut nodes = start_three().await;
-    let queue = declare(nodes[0].rooms(), "seen", Arguments::default()).await;
+    let queue = declare(nodes[0].handles(), "seen", Arguments::default()).await;
     let (leader, other) = leader_and_other(&nodes, &queue).await;
-    let rooms = other.rooms().clone();
-    publish(&rooms, &queue, numbers(0..10)).await;
-    rooms
+    let handles = other.handles().clone();
+    publish(&handles, &queue, numbers(0..10)).await;
+    handles
         .queues
         .delivery()
         .queues()
@@ -438,13 +445,13 @@ async fn any_node_tells_how_a_queue_stands() {
         )
         .await
         .expect("confirmed");
-    let mut consumer = Consumer::of(&rooms, &queue, 4).await;
+    let mut consumer = Consumer::of(&handles, &queue, 4).await;
     let first = consumer.next().await;
     consumer.settle(&first, Verdict::Reject(model::cursor::ackset::Reason::Rejected));
     consumer.take(4).await;
     // The committed state and the leader's counts are updated one after the other, so wait for both.
     let dropped = |stats: &QueueStats| stats.dead.rejected == 1 && stats.counts.ready == 5;
-    let reports = rooms.queues.delivery().reports();
+    let reports = handles.queues.delivery().reports();
     let stats = until("one dead", || async { reports.queue_stats(&queue).await.filter(dropped) }).await;
     let counts = stats.counts;
     assert_eq!((counts.unacked, counts.delayed, counts.consumers, counts.dead_pending), (4, 1, 1, 0));
@@ -456,7 +463,7 @@ async fn any_node_tells_how_a_queue_stands() {
     assert!((50..15_000).contains(&oldest), "{oldest} ms");
 
     until("a rate", || async {
-        publish(&rooms, &queue, numbers(0..1)).await;
+        publish(&handles, &queue, numbers(0..1)).await;
         reports.queue_stats(&queue).await.filter(|stats| stats.traffic.publish_rate > 0.1)
     })
     .await;
@@ -474,6 +481,6 @@ async fn the_rejection_of_a_topic_with_several_partitions_names_a_remedy() {
     let node = start().await;
     node.topic("jobs", 2).await;
     let declared =
-        node.rooms().queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await;
+        node.handles().queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await;
     assert!(declared.unwrap_err().to_string().ends_with("declare the queue before producers write to it"));
 }

@@ -8,7 +8,7 @@ use node::access::{Caller, Permit};
 use node::delivery::{
     ClaimRequest, ClaimTarget, CursorStart, NewEntry, StreamHandle, TakeRequest, TrimRequest, TrimStrategy,
 };
-use node::rooms::Rooms;
+use node::handles::NodeHandles;
 use tokio::time::{sleep, timeout};
 
 use crate::queues::{declare, leader_and_other};
@@ -17,30 +17,30 @@ use crate::support::node::{Node, start, start_three, until};
 /// How long a test waits for an answer that must not come.
 const SILENCE: Duration = Duration::from_millis(500);
 
-pub async fn create(rooms: &Rooms, key: &str) -> StreamHandle {
+pub async fn create(handles: &NodeHandles, key: &str) -> StreamHandle {
     until("a stream", || async {
-        rooms.queues.streams().create(&Caller::owner(), key).await.ok()?;
-        rooms.queues.streams().get(key).ok()?
+        handles.queues.streams().create(&Caller::owner(), key).await.ok()?;
+        handles.queues.streams().get(key).ok()?
     })
     .await
 }
 
-pub async fn append(rooms: &Rooms, stream: &StreamHandle, subject: &str) {
+pub async fn append(handles: &NodeHandles, stream: &StreamHandle, subject: &str) {
     let writer = &Caller::owner();
     let entry =
         NewEntry { writer, key: Some(subject.as_bytes()), value: None, headers: &[], id: WantedId::Next, once: None };
     let appended =
-        rooms.queues.delivery().streams().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
+        handles.queues.delivery().streams().append(&Permit::node(stream.clone()), &entry).expect("a queued record");
     appended.await.expect("a stored record");
 }
 
 #[tokio::test]
 async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
     let node = start().await;
-    let consumers = node.rooms().queues.delivery().consumers();
-    let stream = create(node.rooms(), "orders").await;
+    let consumers = node.handles().queues.delivery().consumers();
+    let stream = create(node.handles(), "orders").await;
     for _ in 0..3 {
-        append(node.rooms(), &stream, "eu").await;
+        append(node.handles(), &stream, "eu").await;
     }
 
     let subjects = ["eu", "us", "asia", "africa"];
@@ -63,9 +63,9 @@ async fn cursors_that_one_entry_creates_count_by_their_own_filters() {
 #[tokio::test]
 async fn a_take_that_gets_no_answer_is_given_back() {
     let node = start().await;
-    let consumers = node.rooms().queues.delivery().consumers();
-    let stream = create(node.rooms(), "jobs").await;
-    append(node.rooms(), &stream, "job").await;
+    let consumers = node.handles().queues.delivery().consumers();
+    let stream = create(node.handles(), "jobs").await;
+    append(node.handles(), &stream, "job").await;
     let cursor = Permit::node(stream.cursor("workers"));
     consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
 
@@ -87,9 +87,9 @@ async fn a_take_that_gets_no_answer_is_given_back() {
 #[tokio::test]
 async fn a_group_replaces_a_reader_that_yields_its_name_and_is_spared_its_receipts() {
     let node = start().await;
-    let consumers = node.rooms().queues.delivery().consumers();
-    let stream = create(node.rooms(), "jobs").await;
-    append(node.rooms(), &stream, "job").await;
+    let consumers = node.handles().queues.delivery().consumers();
+    let stream = create(node.handles(), "jobs").await;
+    append(node.handles(), &stream, "job").await;
     let cursor = Permit::node(stream.cursor("workers"));
     let seen = Permit::node(stream.cursor("workers"));
 
@@ -114,11 +114,11 @@ async fn leave_alone(nodes: Vec<Node>, id: i32) -> Node {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_leader_with_a_majority_says_that_a_stream_has_nothing_to_trim_take_or_claim() {
     let nodes = start_three().await;
-    let stream = create(nodes[0].rooms(), "idle").await;
+    let stream = create(nodes[0].handles(), "idle").await;
     let leader = leader_and_other(&nodes, stream.queue()).await.0;
-    let rooms = leader.rooms().clone();
-    let consumers = rooms.queues.delivery().consumers();
-    let streams = rooms.queues.delivery().streams();
+    let handles = leader.handles().clone();
+    let consumers = handles.queues.delivery().consumers();
+    let streams = handles.queues.delivery().streams();
     let cursor = Permit::node(stream.cursor("workers"));
     consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
 
@@ -145,10 +145,10 @@ async fn only_a_leader_with_a_majority_says_that_a_stream_has_nothing_to_trim_ta
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_leader_with_a_majority_calls_a_queue_empty() {
     let nodes = start_three().await;
-    let queue = declare(nodes[0].rooms(), "idle", Arguments::default()).await;
+    let queue = declare(nodes[0].handles(), "idle", Arguments::default()).await;
     let leader = leader_and_other(&nodes, &queue).await.0;
-    let rooms = leader.rooms().clone();
-    let queues = rooms.queues.delivery().queues();
+    let handles = leader.handles().clone();
+    let queues = handles.queues.delivery().queues();
     let readable = Permit::node(queue.clone());
     assert!(queues.get(&readable).await.expect("an answer").is_none());
     assert_eq!(queues.counts(&queue).await.expect("counts").ready, 0);
@@ -162,10 +162,10 @@ async fn only_a_leader_with_a_majority_calls_a_queue_empty() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_knows_when_a_consumer_last_asked_in_vain() {
     let mut nodes = start_three().await;
-    let stream = create(nodes[0].rooms(), "polled").await;
+    let stream = create(nodes[0].handles(), "polled").await;
     let (leader, other) = leader_and_other(&nodes, stream.queue()).await;
-    let (leader, rooms) = (leader.id, other.rooms().clone());
-    let consumers = rooms.queues.delivery().consumers();
+    let (leader, handles) = (leader.id, other.handles().clone());
+    let consumers = handles.queues.delivery().consumers();
     let cursor = Permit::node(stream.cursor("workers"));
     consumers.open(&cursor, CursorStart::Offset(0)).await.expect("a new cursor");
     consumers.add_consumer(&cursor, "ann").await.expect("a new consumer");

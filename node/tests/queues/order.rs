@@ -17,7 +17,7 @@ use wire::kafka::batch::BatchBuilder;
 async fn declare_ordered(node: &Node, name: &str, arguments: Arguments) -> Arc<Queue> {
     let declared = Args::from([("x-ordered-by".to_owned(), ArgValue::Bytes(b"key".to_vec()))]);
     let spec = QueueSpec { durable: true, arguments, declared: Some(declared), ..QueueSpec::default() };
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     let queue = until("the controller", || async {
         queues.topology().declare_queue(&Caller::owner(), "/", name, spec.clone()).await.ok()
     })
@@ -40,8 +40,8 @@ async fn produce_keyed(node: &Node, queue: &Queue, values: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_and_redriven_messages_keep_their_key() {
     let node = start().await;
-    let rooms = node.rooms();
-    let failed = declare(rooms, "failed", Arguments::default()).await;
+    let handles = node.handles();
+    let failed = declare(handles, "failed", Arguments::default()).await;
     let arguments = Arguments {
         dead_letter_exchange: Some(String::new()),
         dead_letter_routing_key: Some(failed.name.clone()),
@@ -50,16 +50,16 @@ async fn dead_letters_and_redriven_messages_keep_their_key() {
     let accounts = declare_ordered(&node, "accounts", arguments).await;
     produce_keyed(&node, &accounts, &["a1", "a2"]).await;
 
-    let mut consumer = Consumer::of(rooms, &accounts, 10).await;
+    let mut consumer = Consumer::of(handles, &accounts, 10).await;
     for _ in 0..2 {
         let delivered = consumer.next().await;
         consumer.settle(&delivered, Verdict::Reject(Reason::Rejected));
     }
     until("both letters", || async {
-        rooms.queues.delivery().queues().counts(&failed).await.ok().filter(|it| it.ready == 2)
+        handles.queues.delivery().queues().counts(&failed).await.ok().filter(|it| it.ready == 2)
     })
     .await;
-    let redriven = rooms.queues.redrive(&Caller::owner(), &Permit::node(failed.clone()), None, 2, None).await;
+    let redriven = handles.queues.redrive(&Caller::owner(), &Permit::node(failed.clone()), None, 2, None).await;
     assert_eq!(redriven.expect("a redrive").moved, 2);
 
     let first = consumer.next().await;
@@ -74,27 +74,27 @@ async fn dead_letters_and_redriven_messages_keep_their_key() {
 #[ignore = "test-all: slow"]
 async fn more_delayed_messages_than_a_window_has_places_stop_no_other_key() {
     let node = start().await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let queue = declare_ordered(&node, "mail", Arguments::default()).await;
     let tomorrow = PublishOptions { delay_ms: Some(86_400_000), ..PublishOptions::default() };
     for _ in 0..=KEY_WINDOW_MAX / KEY_READ_MAX {
         let publish =
-            |_| rooms.queues.delivery().queues().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
+            |_| handles.queues.delivery().queues().publish_to(Permit::node(queue.clone()), says(tomorrow, "later"));
         let outcomes = join_all((0..KEY_READ_MAX).map(publish)).await;
         assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     }
 
     produce_keyed(&node, &queue, &["now"]).await;
-    let mut consumer = Consumer::of(rooms, &queue, 1).await;
+    let mut consumer = Consumer::of(handles, &queue, 1).await;
     assert_eq!(text(&consumer.next().await), "now");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hot_keys_are_a_warning_until_their_messages_are_gone() {
     let node = start().await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let queue = declare_ordered(&node, "hot", Arguments::default()).await;
-    let mut consumer = Consumer::of(rooms, &queue, 10).await;
+    let mut consumer = Consumer::of(handles, &queue, 10).await;
     let values: Vec<&str> = ["a", "b", "c"].into_iter().cycle().take(KEY_READ_MAX).collect();
     for _ in 0..=KEY_WINDOW_MAX / KEY_READ_MAX {
         produce_keyed(&node, &queue, &values).await;
@@ -102,17 +102,17 @@ async fn three_hot_keys_are_a_warning_until_their_messages_are_gone() {
     consumer.take(3).await;
 
     let warning = || async {
-        let findings = rooms.monitor.health().await;
+        let findings = handles.monitor.health().await;
         findings.iter().find(|finding| finding.kind().name == "bound_reached").map(Finding::what)
     };
     let what = until("the warning", warning).await;
     for part in ["queue hot", r#""a""#, r#""b""#, r#""c""#] {
         assert!(what.contains(part), "{what}");
     }
-    let reports = rooms.queues.delivery().reports();
+    let reports = handles.queues.delivery().reports();
     assert!(reports.hot_key(&queue).await.is_some());
     assert_eq!(reports.reached_bounds_here().len(), 1);
 
-    rooms.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
+    handles.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
     until("the end of the warning", || async { warning().await.is_none().then_some(()) }).await;
 }

@@ -7,16 +7,16 @@ use crate::support::node::{start, start_three, until};
 use model::controller::topology::{Arguments, Queue};
 use model::cursor::ackset::{Reason, Verdict};
 use node::access::{Caller, Permit};
+use node::handles::NodeHandles;
 use node::queues::{MessageReport, PeekState, PublishOptions, QueueCounts, SeekTo};
-use node::rooms::Rooms;
 
 fn offsets(messages: &[MessageReport]) -> Vec<i64> {
     messages.iter().map(|message| message.offset).collect()
 }
 
-async fn when(rooms: &Rooms, queue: &Arc<Queue>, holds: impl Fn(&QueueCounts) -> bool) -> QueueCounts {
+async fn when(handles: &NodeHandles, queue: &Arc<Queue>, holds: impl Fn(&QueueCounts) -> bool) -> QueueCounts {
     until("these counts", || async {
-        rooms.queues.delivery().queues().counts(queue).await.ok().filter(|counts| holds(counts))
+        handles.queues.delivery().queues().counts(queue).await.ok().filter(|counts| holds(counts))
     })
     .await
 }
@@ -24,11 +24,11 @@ async fn when(rooms: &Rooms, queue: &Arc<Queue>, holds: impl Fn(&QueueCounts) ->
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_look_at_messages_takes_none() {
     let nodes = start_three().await;
-    let queue = declare(nodes[0].rooms(), "looked-at", Arguments::default()).await;
+    let queue = declare(nodes[0].handles(), "looked-at", Arguments::default()).await;
     let (_, other) = leader_and_other(&nodes, &queue).await;
-    let rooms = other.rooms();
-    publish(rooms, &queue, numbers(0..4)).await;
-    rooms
+    let handles = other.handles();
+    publish(handles, &queue, numbers(0..4)).await;
+    handles
         .queues
         .delivery()
         .queues()
@@ -38,9 +38,9 @@ async fn a_look_at_messages_takes_none() {
         )
         .await
         .expect("confirmed");
-    let mut holder = Consumer::of(rooms, &queue, 1).await;
+    let mut holder = Consumer::of(handles, &queue, 1).await;
     let held = holder.next().await;
-    let seen = rooms.queues.inspection().peek(&Permit::node(queue.clone()), 0, 10, true).await.expect("a look");
+    let seen = handles.queues.inspection().peek(&Permit::node(queue.clone()), 0, 10, true).await.expect("a look");
     let states: Vec<PeekState> = seen.iter().map(|message| message.state).collect();
     use PeekState::{Delayed, Ready, Unacked};
     assert_eq!(states, [Unacked, Ready, Ready, Ready, Delayed]);
@@ -49,35 +49,35 @@ async fn a_look_at_messages_takes_none() {
     let late = &seen[4];
     assert_eq!((&*late.routing_key, late.body_bytes, late.published_ms), ("größe", 4, 1));
     assert!(late.not_before_ms.is_some() && late.body_encoding.as_deref() == Some("string"), "{late:?}");
-    let some = rooms.queues.inspection().peek(&Permit::node(queue.clone()), 2, 2, false).await.expect("a look");
+    let some = handles.queues.inspection().peek(&Permit::node(queue.clone()), 2, 2, false).await.expect("a look");
     assert_eq!((offsets(&some), some[0].body.clone()), (vec![2, 3], None));
     holder.settle(&held, Verdict::Accept);
     let next = holder.next().await;
     assert!(!next.redelivered, "a look is no delivery: {next:?}");
     let left = async || {
-        Some(offsets(&rooms.queues.inspection().peek(&Permit::node(queue.clone()), 0, 10, false).await.ok()?))
+        Some(offsets(&handles.queues.inspection().peek(&Permit::node(queue.clone()), 0, 10, false).await.ok()?))
             .filter(|left| left.len() < 5)
     };
     assert_eq!(until("the end of the first", left).await, [1, 2, 3, 4]);
     assert!(
-        rooms.queues.inspection().peek(&Permit::node(queue.clone()), 77, 10, false).await.expect("a look").is_empty()
+        handles.queues.inspection().peek(&Permit::node(queue.clone()), 77, 10, false).await.expect("a look").is_empty()
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
     let node = start().await;
-    let rooms = node.rooms();
-    let queue = declare(rooms, "replayed", Arguments::default()).await;
-    publish(rooms, &queue, numbers(0..10)).await;
-    let mut consumer = Consumer::of(rooms, &queue, 7).await;
+    let handles = node.handles();
+    let queue = declare(handles, "replayed", Arguments::default()).await;
+    publish(handles, &queue, numbers(0..10)).await;
+    let mut consumer = Consumer::of(handles, &queue, 7).await;
     let first = consumer.take(7).await;
     first[..6].iter().for_each(|delivered| consumer.settle(delivered, Verdict::Accept));
     let rest = consumer.take(3).await;
     rest.iter().for_each(|delivered| consumer.settle(delivered, Verdict::Accept));
-    when(rooms, &queue, |counts| counts.unacked == 1).await;
+    when(handles, &queue, |counts| counts.unacked == 1).await;
 
-    let change = rooms.queues.seek(&Permit::node(queue.clone()), SeekTo::Offset(2)).await.expect("a seek");
+    let change = handles.queues.seek(&Permit::node(queue.clone()), SeekTo::Offset(2)).await.expect("a seek");
     assert_eq!((change.before.ready, change.before.unacked, change.changed), (0, 1, 7));
     let again = consumer.take(6).await;
     assert_eq!(texts(&again), ["2", "3", "4", "5", "7", "8"], "6 is with its consumer still");
@@ -86,18 +86,18 @@ async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
     let last = consumer.next().await;
     assert_eq!(text(&last), "9");
     again.iter().chain([&last]).for_each(|delivered| consumer.settle(delivered, Verdict::Accept));
-    when(rooms, &queue, |counts| counts.unacked == 0).await;
+    when(handles, &queue, |counts| counts.unacked == 0).await;
     drop(consumer);
 
     for (to, ready) in [(SeekTo::Start, 10), (SeekTo::End, 0), (SeekTo::TimeMs(1), 10), (SeekTo::TimeMs(2), 0)] {
-        let change = rooms.queues.seek(&Permit::node(queue.clone()), to).await.expect("a seek");
+        let change = handles.queues.seek(&Permit::node(queue.clone()), to).await.expect("a seek");
         assert_eq!((change.after.ready, change.changed), (ready, 10), "{to:?}");
     }
-    rooms.queues.seek(&Permit::node(queue.clone()), SeekTo::Offset(8)).await.expect("a seek");
-    let change = rooms.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
+    handles.queues.seek(&Permit::node(queue.clone()), SeekTo::Offset(8)).await.expect("a seek");
+    let change = handles.queues.purge_and_report(&Permit::node(queue.clone())).await.expect("a purge");
     assert_eq!((change.before.ready, change.after.ready, change.changed), (2, 0, 2));
-    publish(rooms, &queue, numbers(10..11)).await;
-    let got = rooms
+    publish(handles, &queue, numbers(10..11)).await;
+    let got = handles
         .queues
         .delivery()
         .queues()
@@ -111,24 +111,27 @@ async fn a_seek_delivers_again_and_leaves_consumers_what_they_hold() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_go_back_to_where_they_died() {
     let nodes = start_three().await;
-    let rooms = nodes[0].rooms();
+    let handles = nodes[0].handles();
     let (exchange, key) = (Some(String::new()), Some("graves".to_owned()));
     let arguments = Arguments { dead_letter_exchange: exchange, dead_letter_routing_key: key, ..Arguments::default() };
-    let graves = declare(rooms, "graves", Arguments::default()).await;
-    let work = declare(rooms, "work", arguments).await;
-    publish(rooms, &work, numbers(0..5)).await;
-    let mut consumer = Consumer::of(rooms, &work, 5).await;
+    let graves = declare(handles, "graves", Arguments::default()).await;
+    let work = declare(handles, "work", arguments).await;
+    publish(handles, &work, numbers(0..5)).await;
+    let mut consumer = Consumer::of(handles, &work, 5).await;
     for delivered in consumer.take(5).await {
         consumer.settle(&delivered, Verdict::Reject(Reason::Rejected));
     }
-    when(rooms, &graves, |counts| counts.ready == 5).await;
-    publish(rooms, &graves, ["stranger".to_owned()]).await;
+    when(handles, &graves, |counts| counts.ready == 5).await;
+    publish(handles, &graves, ["stranger".to_owned()]).await;
 
-    let first =
-        rooms.queues.redrive(&Caller::owner(), &Permit::node(graves.clone()), None, 3, None).await.expect("a redrive");
+    let first = handles
+        .queues
+        .redrive(&Caller::owner(), &Permit::node(graves.clone()), None, 3, None)
+        .await
+        .expect("a redrive");
     assert_eq!((first.before.ready, first.after.ready, first.moved), (6, 3, 3));
     assert!(first.stayed.is_empty() && first.after.unacked == 0, "{first:?}");
-    let second = rooms
+    let second = handles
         .queues
         .redrive(&Caller::owner(), &Permit::node(graves.clone()), None, 100, None)
         .await
@@ -144,13 +147,13 @@ async fn dead_letters_go_back_to_where_they_died() {
         assert!(content.properties.read().headers.is_some_and(|headers| headers.get("x-death").is_some()));
         consumer.settle(delivered, Verdict::Accept);
     }
-    let none = rooms
+    let none = handles
         .queues
         .redrive(&Caller::owner(), &Permit::node(graves.clone()), Some(&Permit::node(graves.clone())), 100, None)
         .await
         .expect("a redrive");
     assert_eq!((none.moved, none.after.ready), (0, 1), "{none:?}");
-    let other = rooms
+    let other = handles
         .queues
         .redrive(&Caller::owner(), &Permit::node(graves.clone()), Some(&Permit::node(work.clone())), 100, None)
         .await

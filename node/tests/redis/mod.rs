@@ -57,7 +57,7 @@ async fn nothing_acknowledges_or_trims_before_the_earlier_xadds_are_stored() {
     let assignments = [(0, vec![NodeId(3)])].into();
     let topics = vec![NewTopic { assignments, ..NewTopic::named("retries", random_topic_id()) }];
     let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-    nodes[0].rooms().cluster.metadata().control(Permit::node(create)).await.expect("a topic");
+    nodes[0].handles().cluster.metadata().control(Permit::node(create)).await.expect("a topic");
     assert_eq!(client.ask("XADD retries * a 1", 2).await, ["$3", "0-1"]);
     nodes.remove(2).running.stop().await;
 
@@ -80,7 +80,7 @@ async fn nothing_acknowledges_or_trims_before_the_earlier_xadds_are_stored() {
 async fn exec_makes_no_change_after_one_that_meets_a_bound_but_goes_on_after_a_mistake() {
     let (nodes, mut client) = start_with_a_job().await;
     let one_at_most = Arguments { max_length: Some(1), overflow: Overflow::RejectPublish, ..Arguments::default() };
-    declare(nodes[0].rooms(), "retries", one_at_most).await;
+    declare(nodes[0].handles(), "retries", one_at_most).await;
     assert_eq!(client.ask("XADD retries * a 1", 2).await, ["$3", "0-1"]);
 
     let moves = "MULTI; XADD retries * a 1; XADD jobs * a 1; XACK jobs workers 1-1; XDEL jobs 1-1; XLEN jobs; EXEC";
@@ -117,7 +117,7 @@ async fn a_read_counts_the_bytes_of_its_entries_and_not_of_their_batch() {
     assert_eq!(produced(&written).error_code, 0);
 
     assert_eq!(Client::connect(&node).await.ask("XRANGE jobs - + COUNT 1", 1).await, ["*1"]);
-    let fetched = node.rooms().metrics().traffic_of("jobs").fetched_bytes.get();
+    let fetched = node.handles().metrics().traffic_of("jobs").fetched_bytes.get();
     assert!((1_000..2_000).contains(&fetched), "{fetched}");
 }
 
@@ -138,7 +138,7 @@ async fn a_disk_alarm_refuses_set_while_keys_are_renewed_deleted_and_expire() {
     let mut client = Client::connect(&node).await;
     assert_eq!(client.ask("SET held ann; SET brief ann", 2).await, ["+OK", "+OK"]);
 
-    node.disk.set_free(node.rooms().config().storage.disk_free_bytes_min / 2);
+    node.disk.set_free(node.handles().config().storage.disk_free_bytes_min / 2);
     until("the alarm", || async { run(&node, "SET probe ann").contains("is nearly full").then_some(()) }).await;
     assert_eq!(client.ask("EXPIRE held 60; DELEX held IFEQ ann; PEXPIRE brief 1", 3).await, [":1", ":1", ":1"]);
     until("the expiry", || async { run(&node, "EXISTS brief").starts_with(":0").then_some(()) }).await;
@@ -149,8 +149,8 @@ async fn claims_and_deletions_go_on_in_a_disk_alarm() {
     let node = start_with_doors(Formats::OURS).await;
     run(&node, "XADD jobs 1-1 a 1;XADD jobs 2-1 a 1;XADD jobs 3-1 a 1;XGROUP CREATE jobs crew 0");
     run(&node, "XREADGROUP GROUP crew ann STREAMS jobs >");
-    node.disk.set_free(node.rooms().config().storage.disk_free_bytes_min / 2);
-    until("the alarm", async || node.rooms().is_disk_low().then_some(())).await;
+    node.disk.set_free(node.handles().config().storage.disk_free_bytes_min / 2);
+    until("the alarm", async || node.handles().is_disk_low().then_some(())).await;
     assert!(run(&node, "XADD jobs * a 1").contains("nearly full"));
 
     assert!(run(&node, "XREADGROUP GROUP crew bob CLAIM 0 STREAMS jobs >").contains("3-1"));

@@ -94,7 +94,7 @@ impl LossyCluster {
     pub async fn losing_response<T>(&self, group: GroupId, request: impl AsyncFnOnce(&Node) -> T) -> T {
         let led_by = |(index, node): (usize, &Node)| {
             let raft = node
-                .rooms()
+                .handles()
                 .cluster
                 .replicas()
                 .rafts()

@@ -19,7 +19,8 @@ use crate::unsent::redis::run;
 const UNKNOWN: &str = "the outcome is unknown";
 
 async fn log_of(cluster: &LossyCluster, name: &str) -> GroupId {
-    until("the log", async || Some(cluster.nodes[0].rooms().queues.topology().queue("/", name)?.partition_group)).await
+    until("the log", async || Some(cluster.nodes[0].handles().queues.topology().queue("/", name)?.partition_group))
+        .await
 }
 
 /// Each row has a command, a part of its reply, and a second command with a part of its reply that shows the effect.
@@ -37,7 +38,7 @@ async fn check_redis(cluster: &LossyCluster, log: GroupId, table: &[(&str, &str,
 async fn redis_strings() {
     let cluster = LossyCluster::start().await;
     run(&cluster.nodes[0], "SET a 1;SET b 1;SET c 1;SET d 1");
-    let log = cluster.nodes[0].rooms().queues.streams().strings_log().unwrap().group();
+    let log = cluster.nodes[0].handles().queues.streams().strings_log().unwrap().group();
     let table = [
         ("GETDEL a", UNKNOWN, "EXISTS a", ":0"),
         ("DEL b", UNKNOWN, "EXISTS b", ":0"),

@@ -24,17 +24,17 @@ async fn closed(formats: Formats) -> Node {
     let node = start_with_doors(formats).await;
     add_user(&node, "bob", None).await;
     secure(&node, SecurityChange::PutGrant(Grant::of_everything("bob", "/"))).await;
-    node.rooms().queues.streams().create(&Caller::owner(), KEY).await.unwrap();
+    node.handles().queues.streams().create(&Caller::owner(), KEY).await.unwrap();
     close(&node).await.unwrap();
     node
 }
 
 async fn close(node: &Node) -> Result<(), NotSecured> {
-    node.rooms().cluster.security().set_authorization(&Caller::owner(), Authorization::Closed, false).await.map(drop)
+    node.handles().cluster.security().set_authorization(&Caller::owner(), Authorization::Closed, false).await.map(drop)
 }
 
 fn bob(node: &Node) -> Caller {
-    let id = node.rooms().image().security().users["bob"].id;
+    let id = node.handles().image().security().users["bob"].id;
     Caller::owner().as_principal(Principal::User { name: "bob".to_owned(), id, expiry: Default::default() })
 }
 
@@ -45,10 +45,10 @@ fn acl(operation: Operation, kind: Kind, name: &str) -> Acl {
 
 /// Whether Bob may consume [`KEY`] through AMQP. `acl check` and the findings must agree.
 async fn is_lenient(node: &Node) -> bool {
-    let rooms = node.rooms();
-    let is_served = rooms.queues.topology().queue_for(&bob(node), Read, "/", KEY).is_ok();
-    assert_eq!(rooms.cluster.security().decide(BOB, Operation::Read, Resource::queue("/", KEY)).allowed, is_served);
-    assert_eq!(rooms.monitor.health().await.contains(&Finding::LenientRules), is_served);
+    let handles = node.handles();
+    let is_served = handles.queues.topology().queue_for(&bob(node), Read, "/", KEY).is_ok();
+    assert_eq!(handles.cluster.security().decide(BOB, Operation::Read, Resource::queue("/", KEY)).allowed, is_served);
+    assert_eq!(handles.monitor.health().await.contains(&Finding::LenientRules), is_served);
     is_served
 }
 
@@ -58,23 +58,23 @@ async fn a_grant_alone_is_served_and_listed_until_the_finalized_cluster_is_close
     let node = closed(Formats::RELEASE_0_2).await;
     assert!(is_lenient(&node).await);
     close(&node).await.unwrap();
-    assert!(node.rooms().cluster.security().secure_one(&owner, SecurityChange::MakeStrict).await.is_err());
+    assert!(node.handles().cluster.security().secure_one(&owner, SecurityChange::MakeStrict).await.is_err());
 
     let node = node.restart(|_| {}).await;
-    let cluster = &node.rooms().cluster;
+    let cluster = &node.handles().cluster;
     let finalize = || FeatureChange { set: [("storage.version".to_owned(), 5)].into(), dry_run: false };
     until("level 5", || async { cluster.metadata().change_features(&owner, finalize()).await.ok() }).await;
     assert!(is_lenient(&node).await);
 
     // A refusal of a cluster that is closed does not stand in the way.
-    assert!(node.rooms().access.authorize(&bob(&node), Read, Resource::topic("salaries")).is_err());
+    assert!(node.handles().access.authorize(&bob(&node), Read, Resource::topic("salaries")).is_err());
     let Err(NotSecured::WouldForbid(causes)) = close(&node).await else { panic!("the cluster has shut Bob out") };
     assert_eq!(causes, ["bob may not read topic 'ledger:eu'"]);
 
     let reading = acl(Operation::Read, Kind::Topic, KEY);
     secure(&node, SecurityChange::AddAcl(reading.clone())).await;
     close(&node).await.unwrap();
-    assert!(node.rooms().queues.topology().queue_for(&bob(&node), Read, "/", KEY).is_ok());
+    assert!(node.handles().queues.topology().queue_for(&bob(&node), Read, "/", KEY).is_ok());
     secure(&node, SecurityChange::RemoveAcl(reading)).await;
     assert!(!is_lenient(&node).await);
 }
@@ -95,7 +95,7 @@ fn binding(source: &str, destination: Destination) -> Binding {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_route_for_dead_letters_needs_the_acl_of_each_stream_that_it_reaches() {
     let node = closed(Formats::OURS).await;
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     let owner = Caller::owner();
     let bob = bob(&node);
     for name in ["books", "empty"] {
@@ -116,7 +116,7 @@ async fn a_route_for_dead_letters_needs_the_acl_of_each_stream_that_it_reaches()
         let wanted = json!({"name": "policy", "pattern": "^ledger", "definition": definition});
         is_served(queues.topology().set_policy(&bob, serde_json::from_value(wanted).unwrap()).await)
     };
-    let may_write_to = |resource: Resource<'_>| node.rooms().cluster.security().decide(BOB, Write, resource).allowed;
+    let may_write_to = |resource: Resource<'_>| node.handles().cluster.security().decide(BOB, Write, resource).allowed;
     assert!(may_write_to(Resource::exchange("/", "books").with_key("other")));
     assert!(!may_write_to(Resource::exchange("/", "books").with_key("sums")));
     assert!(declares("books", Some("other")).await && declares("empty", None).await);
@@ -174,7 +174,7 @@ async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete
         assert_eq!(puts("audit", "audit", 9), is_lenient);
         assert_eq!(puts("billing", "billing", 1), is_lenient);
         assert_eq!(puts("billing", "", 3), is_lenient);
-        let missing = node.rooms().cluster.security().missing_rights().await.rows;
+        let missing = node.handles().cluster.security().missing_rights().await.rows;
         assert!(missing.iter().any(|one| one.action == "delete group 'audit'" && one.served == is_lenient));
 
         secure(&node, SecurityChange::AddAcl(acl(Delete, Kind::Group, "audit"))).await;
@@ -185,13 +185,13 @@ async fn an_update_that_ends_a_durable_consumer_sooner_needs_the_right_to_delete
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
     let node = closed(Formats::OURS).await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let streams_of = |vhost| acl(Operation::All, Kind::Vhost, vhost);
     secure(&node, SecurityChange::AddStreamsAcl(streams_of("shop"))).await;
-    let may_read = |resource: Resource<'_>| rooms.cluster.security().decide(BOB, Operation::Read, resource).allowed;
+    let may_read = |resource: Resource<'_>| handles.cluster.security().decide(BOB, Operation::Read, resource).allowed;
 
     for (vhost, is_given) in [("shop", true), ("shop-eu", false)] {
-        rooms.queues.topology().add_vhost(&Caller::owner(), vhost).await.unwrap();
+        handles.queues.topology().add_vhost(&Caller::owner(), vhost).await.unwrap();
         secure(&node, SecurityChange::PutGrant(Grant::of_everything("bob", vhost))).await;
         let mut client = nats_of_bob(&node, vhost);
         let stream = json!({"subjects": ["orders"]});
@@ -204,9 +204,9 @@ async fn an_acl_for_the_streams_of_a_virtual_host_opens_no_other_log() {
     assert!(may_read(Resource::topic(&topic_name("shop", "orders")).in_vhost("shop")));
     assert!(!may_read(Resource::group("billing")) && !may_read(Resource::topic(KEY)));
 
-    rooms.queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await.unwrap();
+    handles.queues.topology().declare_queue(&Caller::owner(), "/", "jobs", QueueSpec::default()).await.unwrap();
     secure(&node, SecurityChange::AddStreamsAcl(streams_of("/"))).await;
-    rooms.queues.streams().create(&bob(&node), "later").await.unwrap();
+    handles.queues.streams().create(&bob(&node), "later").await.unwrap();
     assert!(may_read(Resource::topic(KEY)) && may_read(Resource::topic("later")));
     assert!(!may_read(Resource::topic("jobs")) && !may_read(Resource::topic("absent")));
 

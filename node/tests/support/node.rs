@@ -95,7 +95,7 @@ async fn launch(disk: SimDisk, config: Config, extras: Extras, formats: Formats)
     let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
     let seams = Seams { net, clock, engine, formats };
     let running = node::Node::start_with(config, extras, seams).await.expect("a node that starts");
-    until("a member", || async { running.rooms().cluster.health().readiness().ready.then_some(()) }).await;
+    until("a member", || async { running.handles().cluster.health().readiness().ready.then_some(()) }).await;
     Node { id, kafka: running.addresses().kafka, running, disk }
 }
 
@@ -146,8 +146,8 @@ impl Node {
         start_on(self.disk, change).await
     }
 
-    pub fn rooms(&self) -> &node::rooms::Rooms {
-        self.running.rooms()
+    pub fn handles(&self) -> &node::handles::NodeHandles {
+        self.running.handles()
     }
 
     pub async fn client(&self) -> Client {

@@ -32,7 +32,8 @@ fn shop() -> QuotaEntity {
 }
 
 async fn until_reached(node: &Node, is_reached: bool) {
-    until("the measurement", async || (node.rooms().disk_quotas().is_any_reached() == is_reached).then_some(())).await;
+    until("the measurement", async || (node.handles().disk_quotas().is_any_reached() == is_reached).then_some(()))
+        .await;
 }
 
 pub async fn exhaust(node: &Node, tenant: QuotaEntity) {
@@ -41,7 +42,7 @@ pub async fn exhaust(node: &Node, tenant: QuotaEntity) {
 }
 
 async fn until_finding(node: &Node, kind: &str) {
-    let monitor = &node.rooms().monitor;
+    let monitor = &node.handles().monitor;
     until(kind, async || monitor.health().await.into_iter().find(|finding| finding.kind().name == kind)).await;
 }
 
@@ -86,8 +87,8 @@ async fn kafka_producers_are_rejected_after_a_warning_and_tombstones_pass() {
         assert_eq!(produce_code(&node, "shop.orders", large.clone()).await, 0);
         until_finding(&node, finding).await;
     }
-    node.rooms().monitor.show_health().await;
-    let metrics = node.rooms().metrics().encode();
+    node.handles().monitor.show_health().await;
+    let metrics = node.handles().metrics().encode();
     assert!(metrics.contains(r#"flotilla_disk_quota_used_bytes{vhost="",topic_prefix="shop"} 17"#), "{metrics}");
 
     let keyed = |value: Option<&[u8]>| {
@@ -177,7 +178,7 @@ async fn replicas_count_once_and_every_node_rejects_until_data_is_deleted() {
     for node in &nodes {
         until_reached(node, true).await;
         let used =
-            until("the usage", async || node.rooms().disk_quotas().used_bytes(&QuotaEntity::of_vhost("/"))).await;
+            until("the usage", async || node.handles().disk_quotas().used_bytes(&QuotaEntity::of_vhost("/"))).await;
         assert!(used < 70_000, "{used}");
         assert!(!is_confirmed(&mut confirming(node).await, "small", b"rejected").await);
     }
@@ -207,7 +208,7 @@ async fn an_amqp_publisher_without_confirms_is_blocked_alone_and_loses_nothing()
 
     other.publish_to("other", b"job").await;
     assert_eq!([ready(&mut other, "other").await, ready(&mut other, "shop.jobs").await], [1, 0]);
-    let listed = node.rooms().cluster.connections().blocked().await.unwrap();
+    let listed = node.handles().cluster.connections().blocked().await.unwrap();
     assert_eq!((listed.names.len(), listed.is_alarm), (1, false));
 
     set(&node, shop(), KEY, None).await;

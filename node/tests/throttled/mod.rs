@@ -12,7 +12,7 @@ use crate::support::node::Node;
 
 async fn set(node: &Node, entity: QuotaEntity, key: &str, value: Option<f64>) {
     let change = QuotaChange::new(entity, [(key, value)]).unwrap();
-    node.rooms().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
+    node.handles().cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
 }
 
 /// The clients that call themselves `slow`.

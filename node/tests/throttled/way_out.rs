@@ -178,7 +178,7 @@ async fn reach_quotas(node: &Node, kinds: &[Kind], limit_bytes: u64) {
         set(node, kind.tenant(), "max-disk-bytes", Some(limit_bytes as f64)).await;
     }
     for kind in kinds {
-        until("the measurement", async || node.rooms().disk_quotas().used_bytes(&kind.tenant())).await;
+        until("the measurement", async || node.handles().disk_quotas().used_bytes(&kind.tenant())).await;
         assert!(!kind.write(node, RECORDS).await, "{kind:?}");
     }
 }
@@ -220,15 +220,15 @@ async fn deletions_pass_a_full_disk_and_free_every_log() {
     for kind in &kinds {
         kind.fill(&node).await;
     }
-    let floor = node.rooms().config().storage.disk_free_bytes_min;
+    let floor = node.handles().config().storage.disk_free_bytes_min;
     node.disk.set_free(floor / 10 * 9);
-    until("a full disk", async || node.rooms().is_disk_full().then_some(())).await;
+    until("a full disk", async || node.handles().is_disk_full().then_some(())).await;
 
     for kind in &kinds {
         assert!(!kind.write(&node, RECORDS).await, "{kind:?}");
         kind.delete(&node, RECORDS / 4 * 3).await;
     }
-    for raft in node.rooms().cluster.replicas().rafts() {
+    for raft in node.handles().cluster.replicas().rafts() {
         let is_freed = || raft.space().is_none_or(|space| space.bytes < LOG_BYTES / 3 * 2);
         until(&format!("the purge of group {}", raft.id()), async || is_freed().then_some(())).await;
     }
@@ -241,7 +241,7 @@ async fn deletions_pass_a_full_disk_and_free_every_log() {
 async fn a_log_without_garbage_is_left_alone_and_expired_tombstones_lift_the_quota() {
     let node = start(|_| {}).await;
     let count = |name: &str| -> u64 {
-        let metrics = node.rooms().metrics().encode();
+        let metrics = node.handles().metrics().encode();
         let prefix = format!("flotilla_compaction_{name}_total ");
         metrics.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).unwrap()
     };

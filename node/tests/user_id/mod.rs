@@ -24,7 +24,7 @@ async fn write_through_each_door(node: &Node, user: &str) {
     let mut kafka = node.client().await;
     assert_eq!(kafka.log_in(user, "pencil").await.error_code, 0);
     let mut batch = BatchBuilder::new(Compression::Gzip);
-    batch.push_with_headers(node.rooms().clock().stamp_ms(), None, None, &[(PROPERTIES, Some(CLAIM.as_bytes()))]);
+    batch.push_with_headers(node.handles().clock().stamp_ms(), None, None, &[(PROPERTIES, Some(CLAIM.as_bytes()))]);
     let response = kafka.call(9, &produce("orders", 0, batch.build().unwrap())).await;
     assert_eq!(produced(&response).error_code, 0);
 
@@ -42,14 +42,14 @@ async fn write_through_each_door(node: &Node, user: &str) {
         assert!(reply.starts_with(start), "{reply}");
     }
 
-    let image = node.rooms().image();
+    let image = node.handles().image();
     let id = image.security().users.get(user).unwrap().id;
     let writer =
         &Caller::owner().as_principal(Principal::User { name: user.to_owned(), id, expiry: Default::default() });
     let topic = Permit::node(image.topic("orders").unwrap().clone());
     let headers = vec![("amqp.properties", CLAIM)];
     let record = NewRecord { topic, writer, partition: None, key: None, value: None, headers };
-    node.rooms().log.admit_record(&record).unwrap().send().await.unwrap();
+    node.handles().log.admit_record(&record).unwrap().send().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,7 +69,7 @@ async fn where_logins_are_required_only_the_trusted_write_the_user_id_of_another
         write_through_each_door(&node, user).await;
     }
 
-    let queues = &node.rooms().queues;
+    let queues = &node.handles().queues;
     let stream = Permit::node(queues.streams().get("orders").unwrap().unwrap());
     let page = queues.delivery().streams().read(&stream, ReadRange::tail(RangeBound::START, 100)).await.unwrap();
     let mut kept = Vec::new();

@@ -11,7 +11,7 @@ use model::controller::security::{
 use model::controller::topology::DEFAULT_VHOST;
 use node_cluster::NotSecured;
 use node_cluster::access::{Caller, passwords};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
@@ -50,7 +50,8 @@ impl RuleMaker {
             return;
         }
         let ready = views.iter().filter(|view| view.state == State::Up && view.is_ready());
-        let Some(View { node, rooms: Some(rooms), runtime: Some(runtime), .. }) = ready.choose(&mut self.rng) else {
+        let Some(View { node, handles: Some(handles), runtime: Some(runtime), .. }) = ready.choose(&mut self.rng)
+        else {
             return;
         };
         self.next_request = at + Duration::from_millis(self.rng.random_range(PAUSE_MS));
@@ -61,7 +62,7 @@ impl RuleMaker {
         let number = self.requested.len();
         self.requested.push(rules);
         history.tell(at, format!("rules {number} are requested of node {node}: {rules:?}"));
-        runtime.spawn(set(rooms.clone(), rules, number, history.logins.rights.has_key, self.keys.clone()));
+        runtime.spawn(set(handles.clone(), rules, number, history.logins.rights.has_key, self.keys.clone()));
     }
 
     fn choose(&mut self, may_close: bool) -> Rules {
@@ -80,7 +81,7 @@ impl RuleMaker {
     }
 
     fn note_applied(&self, at: Duration, view: &View, history: &mut History) {
-        let Some(image) = view.rooms.as_ref().map(|rooms| rooms.image()) else { return };
+        let Some(image) = view.handles.as_ref().map(|handles| handles.image()) else { return };
         let Some(marker) = image.security().users.get(MARKER) else { return };
         let changes = image.security().changes;
         let applied = history.logins.rights.applied.entry(view.node).or_default();
@@ -99,7 +100,7 @@ pub fn allowing(user: Password, operation: Operation, kind: Kind, name: &str) ->
 
 /// The removal of what is absent is refused, which leaves the rest of the command as it is.
 async fn set(
-    rooms: Rooms,
+    handles: NodeHandles,
     rules: Rules,
     number: usize,
     has_key: bool,
@@ -132,5 +133,5 @@ async fn set(
     if has_key {
         changes.push(MakeStrict);
     }
-    rooms.cluster.security().secure(&Caller::owner(), changes).await.map(drop)
+    handles.cluster.security().secure(&Caller::owner(), changes).await.map(drop)
 }

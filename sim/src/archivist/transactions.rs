@@ -30,8 +30,8 @@ pub struct RestoredTransactions {
 impl RestoredTransactions {
     /// Takes the copy of a partition, if it is one of the workload.
     pub fn add_log(&mut self, copy: GroupCopy, views: &[View]) {
-        let topic = views.iter().flat_map(|view| &view.rooms).find_map(|rooms| {
-            let image = rooms.image();
+        let topic = views.iter().flat_map(|view| &view.handles).find_map(|handles| {
+            let image = handles.image();
             let (topic, _) = image.partition_of_group(copy.group)?;
             TRANSACTION_TOPICS.into_iter().find(|name| topic.name == *name)
         });

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 
 use crate::clock::EPOCH_MS;
 use crate::cluster::View;
@@ -22,9 +22,9 @@ impl ClockOutvoted {
         let clocks = &mut history.queues.troubles.clocks;
         let mut early = None;
         for view in views {
-            let Some(rooms) = &view.rooms else { continue };
-            let reading = read(at, view, rooms);
-            let mut led = if reading.is_off() { rooms.cluster.replicas().rafts() } else { Vec::new() };
+            let Some(handles) = &view.handles else { continue };
+            let reading = read(at, view, handles);
+            let mut led = if reading.is_off() { handles.cluster.replicas().rafts() } else { Vec::new() };
             led.retain(|raft| raft.id().is_partition() && raft.knows_end());
             clocks.note(at, reading, !led.is_empty());
             // An only voter leads even when its node is alone, and no other clock can correct it.
@@ -40,10 +40,10 @@ impl ClockOutvoted {
     }
 }
 
-fn read(at: Duration, view: &View, rooms: &Rooms) -> Reading {
+fn read(at: Duration, view: &View, handles: &NodeHandles) -> Reading {
     let world_ms = (EPOCH_MS + at.as_millis() as u64).cast_signed();
-    let own = rooms.clock().report();
-    let now = rooms.clock().now();
+    let own = handles.clock().report();
+    let now = handles.clock().now();
     Reading {
         node: view.node,
         machine_ms: own.machine_ms - world_ms,

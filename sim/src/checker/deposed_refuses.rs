@@ -9,7 +9,7 @@ use model::GroupId;
 use model::controller::topology::LogOperation;
 use node_cluster::access::{Caller, Delete};
 use node_delivery::{TrimRequest, TrimStrategy};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use raft::{Group, Witness, confirm_read};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -45,10 +45,10 @@ impl DeposedRefuses {
                 continue;
             };
             for (term, (view, deposed)) in leaders {
-                let (Some(runtime), Some(rooms)) = (&view.runtime, &view.rooms) else { continue };
+                let (Some(runtime), Some(handles)) = (&view.runtime, &view.handles) else { continue };
                 if self.asked.insert((deposed.id(), term)) {
                     history.count("replaced leader asked");
-                    self.questions.push(runtime.spawn(trim(rooms.clone(), deposed.id())));
+                    self.questions.push(runtime.spawn(trim(handles.clone(), deposed.id())));
                     let committed = *successor.applied().borrow();
                     self.questions.push(runtime.spawn(read(deposed, Witness::of(&successor), committed)));
                 }
@@ -61,7 +61,7 @@ impl DeposedRefuses {
 fn leaders_by_group(views: &[View]) -> BTreeMap<GroupId, BTreeMap<u64, (&View, Group)>> {
     let mut groups: BTreeMap<GroupId, BTreeMap<u64, _>> = BTreeMap::new();
     for view in views {
-        for raft in view.rooms.iter().flat_map(|rooms| rooms.cluster.replicas().rafts()) {
+        for raft in view.handles.iter().flat_map(|handles| handles.cluster.replicas().rafts()) {
             let mark = raft.mark();
             if mark.is_leader {
                 groups.entry(raft.id()).or_default().insert(mark.term, (view, raft));
@@ -85,13 +85,13 @@ async fn read(deposed: Group, witness: Option<Witness>, committed: u64) -> Optio
 }
 
 /// The node may ask the successor, which takes time.
-async fn trim(rooms: Rooms, group: GroupId) -> Option<String> {
-    let stream = rooms.queues.streams().list().into_iter().find(|one| one.group() == group)?;
-    rooms.image().check_kind(stream.queue(), LogOperation::GovernTopic).ok()?;
-    let stream = rooms.access.authorize(&Caller::owner(), Delete, stream).ok()?;
+async fn trim(handles: NodeHandles, group: GroupId) -> Option<String> {
+    let stream = handles.queues.streams().list().into_iter().find(|one| one.group() == group)?;
+    handles.image().check_kind(stream.queue(), LogOperation::GovernTopic).ok()?;
+    let stream = handles.access.authorize(&Caller::owner(), Delete, stream).ok()?;
     let nothing = TrimRequest { keep: TrimStrategy::Newest(u64::MAX), as_of: None, block: 1, limit: Some(0) };
 
     let began = Instant::now();
-    rooms.queues.delivery().streams().erase_oldest(&stream, nothing).await.ok()?;
-    began.elapsed().is_zero().then(|| format!("node {} trims group {group} without a majority", rooms.node_id()))
+    handles.queues.delivery().streams().erase_oldest(&stream, nothing).await.ok()?;
+    began.elapsed().is_zero().then(|| format!("node {} trims group {group} without a majority", handles.node_id()))
 }

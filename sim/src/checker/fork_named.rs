@@ -31,11 +31,11 @@ impl NewerLogs {
 
         for view in views {
             let node = view.node;
-            let Some(rooms) = &view.rooms else {
+            let Some(handles) = &view.handles else {
                 violations.push(format!("ForkNamed: node {node} does not run"));
                 continue;
             };
-            if rooms.cluster.health().forks().is_empty() {
+            if handles.cluster.health().forks().is_empty() {
                 violations.push(format!("ForkNamed: node {node} knows of no fork"));
             }
             if node == newer && view.is_ready() {

@@ -20,7 +20,7 @@ impl HealthyServes {
     pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
         for view in views {
             let node = view.node;
-            let Some(verdict) = view.on_its_clock(|rooms| rooms.verdicts().own()) else { continue };
+            let Some(verdict) = view.on_its_clock(|handles| handles.verdicts().own()) else { continue };
             if self.verdicts.insert(node, verdict).unwrap_or_default() == verdict {
                 continue;
             }

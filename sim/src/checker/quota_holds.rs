@@ -18,9 +18,9 @@ pub fn look(at: Duration, views: &[View], history: &mut History) {
     let since = &mut history.streams.quotas.since;
     for view in views {
         if view
-            .rooms
+            .handles
             .as_ref()
-            .is_some_and(|rooms| rooms.image().quotas().iter().any(|(entity, _)| entity.client_id.is_some()))
+            .is_some_and(|handles| handles.image().quotas().iter().any(|(entity, _)| entity.client_id.is_some()))
         {
             since.entry(view.node).or_insert(at);
         } else {

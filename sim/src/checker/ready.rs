@@ -62,13 +62,13 @@ impl EveryNodeReady {
     }
 
     fn unready(&self, view: &View) -> Option<String> {
-        match &view.rooms {
+        match &view.handles {
             _ if self.damaged == Some(view.node) => None,
             None if view.node > self.founders => None,
             None => Some("it does not run".to_owned()),
-            Some(_) => view.on_its_clock(|rooms| match rooms.cluster.health().readiness() {
+            Some(_) => view.on_its_clock(|handles| match handles.cluster.health().readiness() {
                 readiness if readiness.ready => {
-                    rooms.cluster.health().first_lagging(GroupId::CONTROLLER).map(|(_, why)| why)
+                    handles.cluster.health().first_lagging(GroupId::CONTROLLER).map(|(_, why)| why)
                 }
                 readiness => Some(readiness.reason),
             })?,
@@ -84,7 +84,7 @@ mod tests {
     use crate::schedule::Act;
 
     fn down(node: u32) -> View {
-        View { node, state: State::Down, rooms: None, reads: 0, runtime: None }
+        View { node, state: State::Down, handles: None, reads: 0, runtime: None }
     }
 
     fn schedule(faults: &[(u64, Fault)]) -> Schedule {

@@ -23,8 +23,8 @@ impl ReadyCaughtUp {
     /// Returns the violations, given that the node has just become ready.
     pub fn check(&self, views: &[View]) -> Vec<String> {
         let node = self.node;
-        let rooms = views.iter().filter(|view| view.node == node).flat_map(|view| &view.rooms);
-        let replicas: Vec<Group> = rooms.flat_map(|rooms| rooms.cluster.replicas().rafts()).collect();
+        let handles = views.iter().filter(|view| view.node == node).flat_map(|view| &view.handles);
+        let replicas: Vec<Group> = handles.flat_map(|handles| handles.cluster.replicas().rafts()).collect();
 
         let mut violations = Vec::new();
         for leader in leaders(views) {
@@ -45,6 +45,6 @@ impl ReadyCaughtUp {
 }
 
 fn leaders(views: &[View]) -> impl Iterator<Item = Group> {
-    let replicas = views.iter().flat_map(|view| &view.rooms).flat_map(|rooms| rooms.cluster.replicas().rafts());
+    let replicas = views.iter().flat_map(|view| &view.handles).flat_map(|handles| handles.cluster.replicas().rafts());
     replicas.filter(|replica| replica.mark().is_leader)
 }

@@ -23,14 +23,14 @@ impl ShareLeaders {
         let last_look = mem::replace(&mut self.last_look, at);
         let groups = &mut history.groups.share_groups;
         for view in views {
-            let Some(rooms) = &view.rooms else { continue };
+            let Some(handles) = &view.handles else { continue };
             if self.logs.is_empty()
-                && let Some(topic) = rooms.image().topic(PHOTOS.name)
+                && let Some(topic) = handles.image().topic(PHOTOS.name)
             {
                 self.logs = topic.partitions.iter().map(|partition| partition.group).collect();
             }
 
-            for raft in rooms.cluster.replicas().rafts() {
+            for raft in handles.cluster.replicas().rafts() {
                 let Some(index) = self.logs.iter().position(|group| *group == raft.id()) else { continue };
                 if !raft.knows_end() {
                     continue;

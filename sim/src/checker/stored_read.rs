@@ -22,8 +22,8 @@ impl StoredIsRead {
     /// Looks at what the nodes have applied.
     pub fn look(&mut self, at: Duration, views: &[View], history: &mut History) {
         for view in views {
-            let Some(rooms) = &view.rooms else { continue };
-            self.node(at, view.node, view.reads, rooms.image().feature(STORAGE_VERSION), history);
+            let Some(handles) = &view.handles else { continue };
+            self.node(at, view.node, view.reads, handles.image().feature(STORAGE_VERSION), history);
         }
     }
 

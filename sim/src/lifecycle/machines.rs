@@ -252,7 +252,7 @@ pub async fn start_old_copy(world: &SharedWorld, host: u32) -> bool {
     // A copy whose start has taken it past the original's position counts as a fork, and is not marked.
     if impostor.is_marked() {
         world.with(|world| world.start(host, StartOptions { recheck: true, ..options }));
-        world.wait_until(STEP_TIMEOUT, |world| world.host(host).run.is_none() || world.rooms(host).is_some()).await;
+        world.wait_until(STEP_TIMEOUT, |world| world.host(host).run.is_none() || world.handles(host).is_some()).await;
         world.with(|world| impostor.check_marked(world, "after a recheck"));
     }
     world.with(|world| world.start_on(host, original, StartOptions::default()));
@@ -272,7 +272,7 @@ pub async fn wrong_mark(world: &SharedWorld, host: u32) -> bool {
     await_exit(world, host, OBSERVATION_TIME).await;
 
     world.with(|world| world.start(host, StartOptions { recheck: true, ..StartOptions::default() }));
-    if !world.wait_until(STEP_TIMEOUT, |world| world.rooms(host).is_some()).await {
+    if !world.wait_until(STEP_TIMEOUT, |world| world.handles(host).is_some()).await {
         world.violate(format!("{}: the recheck on host {host} does not lift a wrong mark", intact_serves::NAME));
     }
     true

@@ -88,7 +88,7 @@ pub fn is_calm(world: &World) -> bool {
 
 pub fn hears_all(world: &World, host: u32) -> bool {
     let view = world.host(host).machine.view();
-    view.on_its_clock(|rooms| world.image.nodes.keys().all(|node| rooms.is_alive(*node))).unwrap_or(false)
+    view.on_its_clock(|handles| world.image.nodes.keys().all(|node| handles.is_alive(*node))).unwrap_or(false)
 }
 
 /// Whether an operation is open, or the replicas of a partition are changing.

@@ -175,7 +175,7 @@ async fn attempt_recovery(
 ) -> Result<(), String> {
     // Only the newest metadata may know a node that joined just before the loss.
     let host = world.with(|world| {
-        world.gateways().into_iter().max_by_key(|host| world.rooms(*host).map(|rooms| rooms.image().version))
+        world.gateways().into_iter().max_by_key(|host| world.handles(*host).map(|handles| handles.image().version))
     });
     let request = |dry_run: bool, timeout: Duration| {
         let body = json!({ "lost": lost, "dry_run": dry_run, "allow_empty": true, "discard_damaged": true });

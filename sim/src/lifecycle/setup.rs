@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use model::controller::Command;
 use node_cluster::access::Permit;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -50,15 +50,15 @@ async fn start_nodes(world: &SharedWorld, first: u32, last: u32) -> Result<(), S
 }
 
 /// The first search for a coordinator creates the shard.
-async fn create_shard(rooms: Rooms) -> Result<(), String> {
-    rooms.groups.coordinator("any").await.map(drop).map_err(|error| error.to_string())
+async fn create_shard(handles: NodeHandles) -> Result<(), String> {
+    handles.groups.coordinator("any").await.map(drop).map_err(|error| error.to_string())
 }
 
 /// A repeated `Found` changes nothing, so these commands only add entries to the controller's log.
-async fn lengthen_log(rooms: Rooms) -> Result<(), String> {
+async fn lengthen_log(handles: NodeHandles) -> Result<(), String> {
     let mut proposals = JoinSet::new();
     for _ in 0..LONG_LOG_ENTRIES {
-        let cluster = rooms.cluster.clone();
+        let cluster = handles.cluster.clone();
         let command = Permit::node(Command::Found { cluster_id: String::new(), founders: 0 });
         proposals.spawn(async move { cluster.metadata().control(command).await.is_ok() });
     }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use node_admin::LocalApi;
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -88,14 +88,19 @@ impl SharedWorld {
     }
 
     /// Runs `work` in the process of `host`. The timeout cancels the work, as closing a connection does.
-    pub async fn call<T, F>(&self, host: u32, timeout: Duration, work: impl FnOnce(Rooms) -> F) -> Result<T, String>
+    pub async fn call<T, F>(
+        &self,
+        host: u32,
+        timeout: Duration,
+        work: impl FnOnce(NodeHandles) -> F,
+    ) -> Result<T, String>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, String>> + Send + 'static,
     {
         let (mut reply, mut response) = oneshot::channel::<Result<T, String>>();
         self.with(move |world| {
-            let Some(working) = world.rooms(host).map(work) else { return };
+            let Some(working) = world.handles(host).map(work) else { return };
             world.host(host).machine.spawn(async move {
                 let result = tokio::select! { biased;
                     () = reply.closed() => return,
@@ -130,7 +135,7 @@ impl SharedWorld {
         let api = self.with(|world| world.host(host).run.as_ref().map(|run| run.api.clone())).unwrap_or_default();
 
         let description = format!("host {host}: {method} {path} {body}");
-        let response = self.call(host, timeout, |rooms| exchange(api, rooms, method, path, body)).await;
+        let response = self.call(host, timeout, |handles| exchange(api, handles, method, path, body)).await;
         match &response {
             _ if method == "GET" => {}
             Ok(body) => self.tell(format!("{description} -> {}", String::from_utf8_lossy(body))),
@@ -150,13 +155,13 @@ fn usual_gateway(world: &World) -> Option<u32> {
 
 async fn exchange(
     api: Weak<OnceLock<LocalApi>>,
-    rooms: Rooms,
+    handles: NodeHandles,
     method: &'static str,
     path: String,
     body: Value,
 ) -> Result<Bytes, String> {
     let api = api.upgrade().ok_or("the process has ended")?;
-    let routes = api.get_or_init(|| LocalApi::new(rooms, Caller::owner()));
+    let routes = api.get_or_init(|| LocalApi::new(handles, Caller::owner()));
     let response = routes.request(method, &path, body.to_string()).await;
     response.map_err(|problem| problem.to_string().replace('\n', ";"))
 }

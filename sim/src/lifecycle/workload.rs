@@ -20,7 +20,7 @@ use node_cluster::access::{Caller, Permit};
 use node_cluster::log::{NewRecord, RecordFilter, Search};
 use node_cluster::random_topic_id;
 use node_queues::publication::{PublishOutcome, PublishRequest};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
@@ -104,15 +104,15 @@ pub async fn write(world: &SharedWorld, log: Log) -> Result<(), String> {
 
     let token = token(number);
     let result = match log {
-        Log::Metadata => world.call(host, WRITE_TIMEOUT, |rooms| create_topic(rooms, token)).await,
-        Log::Offsets => world.call(host, WRITE_TIMEOUT, |rooms| commit_offset(rooms, token)).await,
-        Log::Queue => world.call(host, WRITE_TIMEOUT, |rooms| publish(rooms, token)).await,
+        Log::Metadata => world.call(host, WRITE_TIMEOUT, |handles| create_topic(handles, token)).await,
+        Log::Offsets => world.call(host, WRITE_TIMEOUT, |handles| commit_offset(handles, token)).await,
+        Log::Queue => world.call(host, WRITE_TIMEOUT, |handles| publish(handles, token)).await,
         Log::Topic(name, _) => {
             // Random bytes cannot be compressed, so a ballast record takes its full size on a disk.
             let mut padding = vec![0_u8; if name == BALLAST { BALLAST_RECORD_BYTES } else { 0 }];
             world.with(|world| world.rng.fill(padding.as_mut_slice()));
             let value = [token.into_bytes(), padding].concat();
-            world.call(host, WRITE_TIMEOUT, |rooms| append(rooms, group, value)).await
+            world.call(host, WRITE_TIMEOUT, |handles| append(handles, group, value)).await
         }
     };
 
@@ -155,24 +155,24 @@ pub async fn read(world: &SharedWorld, group: GroupId) -> Result<Vec<usize>, Str
     let host = world.with(|world| gateway_for(world, group)).ok_or("no node is available")?;
     if Log::Offsets.group(&image) == Some(group) {
         let count = world.with(|world| world.writes.len());
-        return world.call(host, REQUEST_TIMEOUT, |rooms| read_offsets(rooms, count)).await;
+        return world.call(host, REQUEST_TIMEOUT, |handles| read_offsets(handles, count)).await;
     }
-    world.call(host, REQUEST_TIMEOUT, |rooms| read_records(rooms, group)).await
+    world.call(host, REQUEST_TIMEOUT, |handles| read_records(handles, group)).await
 }
 
 fn text(error: impl Display) -> String {
     error.to_string()
 }
 
-async fn create_topic(rooms: Rooms, name: String) -> Result<(), String> {
+async fn create_topic(handles: NodeHandles, name: String) -> Result<(), String> {
     let topic = NewTopic { partitions: 1, ..NewTopic::named(name, random_topic_id()) };
-    rooms.cluster.topics().create(&Caller::owner(), topic, false).await.map_err(text)?;
+    handles.cluster.topics().create(&Caller::owner(), topic, false).await.map_err(text)?;
     Ok(())
 }
 
 /// The offset is 0, which no recovery moves back.
-async fn commit_offset(rooms: Rooms, group: String) -> Result<(), String> {
-    let topic = rooms.image().topic(EVENTS).ok_or("the topic is unknown")?.id;
+async fn commit_offset(handles: NodeHandles, group: String) -> Result<(), String> {
+    let topic = handles.image().topic(EVENTS).ok_or("the topic is unknown")?.id;
     let offset = Offset {
         offset: 0,
         leader_epoch: -1,
@@ -185,16 +185,16 @@ async fn commit_offset(rooms: Rooms, group: String) -> Result<(), String> {
     let offsets = vec![(TopicPartition { topic, partition: PartitionIndex(0) }, offset)];
 
     let command = Permit::node(Command::Commit(Commit { who, offsets }));
-    match rooms.groups.group_command(&group, command).await.map_err(text)? {
+    match handles.groups.group_command(&group, command).await.map_err(text)? {
         Reply::Done(Ok(())) => Ok(()),
         other => Err(format!("the commit was rejected: {other:?}")),
     }
 }
 
-async fn publish(rooms: Rooms, body: String) -> Result<(), String> {
+async fn publish(handles: NodeHandles, body: String) -> Result<(), String> {
     let request =
         PublishRequest::new(&Caller::owner(), DEFAULT_VHOST, "", QUEUE, &Default::default(), Bytes::from(body));
-    let publication = rooms.queues.admit(request.map_err(text)?).map_err(text)?;
+    let publication = handles.queues.admit(request.map_err(text)?).map_err(text)?;
     let routing = publication.route().await.map_err(text)?;
     match routing.send().await.map_err(text)? {
         PublishOutcome::Routed => Ok(()),
@@ -202,8 +202,8 @@ async fn publish(rooms: Rooms, body: String) -> Result<(), String> {
     }
 }
 
-async fn append(rooms: Rooms, group: GroupId, value: Vec<u8>) -> Result<(), String> {
-    let image = rooms.image();
+async fn append(handles: NodeHandles, group: GroupId, value: Vec<u8>) -> Result<(), String> {
+    let image = handles.image();
     let (topic, index) = image.partition_of_group(group).ok_or("the partition is unknown")?;
     let writer = Caller::owner();
     let record = NewRecord {
@@ -215,13 +215,13 @@ async fn append(rooms: Rooms, group: GroupId, value: Vec<u8>) -> Result<(), Stri
         headers: Vec::new(),
     };
 
-    let admitted = rooms.log.admit_record(&record).map_err(text)?;
+    let admitted = handles.log.admit_record(&record).map_err(text)?;
     admitted.send().await.map_err(text)?;
     Ok(())
 }
 
-async fn read_records(rooms: Rooms, group: GroupId) -> Result<Vec<usize>, String> {
-    let image = rooms.image();
+async fn read_records(handles: NodeHandles, group: GroupId) -> Result<Vec<usize>, String> {
+    let image = handles.image();
     let (topic, index) = image.partition_of_group(group).ok_or("the partition is unknown")?;
     let topic = Permit::node(topic.clone());
     let search = Search::new(topic, Some(index.0 as usize), Whence::At(SeekTo::Start), RecordFilter::default(), "");
@@ -229,7 +229,7 @@ async fn read_records(rooms: Rooms, group: GroupId) -> Result<Vec<usize>, String
 
     let mut writes = Vec::new();
     while !search.is_complete() {
-        for record in rooms.log.search(&mut search, usize::MAX).await.map_err(text)? {
+        for record in handles.log.search(&mut search, usize::MAX).await.map_err(text)? {
             writes.extend(writes_in(record.view.value.unwrap_or_default().as_bytes()));
         }
     }
@@ -237,8 +237,8 @@ async fn read_records(rooms: Rooms, group: GroupId) -> Result<Vec<usize>, String
 }
 
 /// Those of the first `count` writes whose groups exist in the shard, which this node must lead.
-async fn read_offsets(rooms: Rooms, count: usize) -> Result<Vec<usize>, String> {
-    let shards = rooms.groups.read_shards(move |shard| {
+async fn read_offsets(handles: NodeHandles, count: usize) -> Result<Vec<usize>, String> {
+    let shards = handles.groups.read_shards(move |shard| {
         (0..count).filter(|number| shard.group(&token(*number)).is_some()).collect::<Vec<usize>>()
     });
     shards.await.map_err(text)?.pop().ok_or_else(|| "the node does not lead the shard".to_owned())

@@ -14,7 +14,7 @@ use model::{GroupId, NodeId, StoreId};
 use node_admin::LocalApi;
 use node_base::config::{Config, Extras, Storage};
 use node_base::seams::formats::Formats;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use storage::engine::sim::SimDisk;
@@ -202,13 +202,13 @@ impl World {
     }
 
     /// The handles of the host's process. They must not outlive the tick, because they belong to its runtime.
-    pub fn rooms(&self, host: u32) -> Option<Rooms> {
-        self.host(host).machine.view().rooms
+    pub fn handles(&self, host: u32) -> Option<NodeHandles> {
+        self.host(host).machine.view().handles
     }
 
-    /// The Raft replicas of the host's process, with the same restriction as [`Self::rooms`].
+    /// The Raft replicas of the host's process, with the same restriction as [`Self::handles`].
     pub fn replicas(&self, host: u32) -> Vec<raft::Group> {
-        self.rooms(host).map(|rooms| rooms.cluster.replicas().rafts()).unwrap_or_default()
+        self.handles(host).map(|handles| handles.cluster.replicas().rafts()).unwrap_or_default()
     }
 
     /// The hosts with their directories, except for impostors.
@@ -239,7 +239,7 @@ impl World {
     pub fn gateways(&self) -> Vec<u32> {
         let members =
             self.members().filter(|(_, directory)| directory.was_ready && directory.is_registered(&self.image));
-        let is_up = |host: &u32| self.host(*host).machine.state() == State::Up && self.rooms(*host).is_some();
+        let is_up = |host: &u32| self.host(*host).machine.state() == State::Up && self.handles(*host).is_some();
         members.map(|(host, _)| host).filter(is_up).collect()
     }
 
@@ -388,7 +388,7 @@ impl World {
     }
 
     fn follow_metadata(&mut self) {
-        let images = self.members().filter_map(|(host, _)| Some(self.rooms(host)?.image()));
+        let images = self.members().filter_map(|(host, _)| Some(self.handles(host)?.image()));
         let newest = images.max_by_key(|image| image.version);
         let Some(image) = newest.filter(|image| image.version > self.image.version) else { return };
 
@@ -432,7 +432,7 @@ impl World {
     /// Why the host's node is not ready, as `/readyz` says it.
     pub fn unready_reason(&self, host: u32) -> Option<String> {
         let machine = &self.host(host).machine;
-        match machine.view().on_its_clock(|rooms| rooms.cluster.health().readiness()) {
+        match machine.view().on_its_clock(|handles| handles.cluster.health().readiness()) {
             Some(readiness) if machine.state() == State::Up => (!readiness.ready).then_some(readiness.reason),
             _ => Some("the process is down, paused or starting".to_owned()),
         }

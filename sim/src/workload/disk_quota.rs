@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{FutureExt, join, join_all};
 use model::controller::quotas::{QuotaChange, QuotaEntity};
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use tokio::time::{sleep, timeout};
 use wire::amqp::Properties;
 use wire::amqp::method::{Method, basic, channel, queue};
@@ -54,15 +54,15 @@ pub async fn run(calls: RoomCalls, history: SharedHistory) {
 }
 
 async fn set_quota(calls: &RoomCalls, bytes: Option<usize>) {
-    while !calls.succeeds(move |rooms| propose(rooms, bytes).boxed()).await {
+    while !calls.succeeds(move |handles| propose(handles, bytes).boxed()).await {
         sleep(5 * PAUSE).await;
     }
 }
 
-async fn propose(rooms: Rooms, bytes: Option<usize>) -> bool {
+async fn propose(handles: NodeHandles, bytes: Option<usize>) -> bool {
     let limit = bytes.map(|bytes| bytes as f64);
     let change = QuotaChange::new(QuotaEntity::of_topic_prefix(CAPPED), [("max-disk-bytes", limit)]);
-    rooms.cluster.settings().change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
+    handles.cluster.settings().change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
 }
 
 /// Yields every second message number from `first` on, each with a node, until the faults are healed.

@@ -19,8 +19,8 @@ use node_cluster::access::{Caller, Permit};
 use node_delivery::mirrors::MirrorStep;
 use node_delivery::{RangeBound, ReadRange, StreamHandle};
 use node_queues::{Declaration, StreamDeclaration};
+use node_services::handles::NodeHandles;
 use node_services::migrations::{JoiningTopic, MigrationAction, Side};
-use node_services::rooms::Rooms;
 use tokio::time::timeout;
 use wire::kafka::batch::split_batches;
 use wire::kafka::messages::DeleteRecordsRequest;
@@ -64,7 +64,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
 }
 
 async fn create_logs(migrator: &Migrator) {
-    while !migrator.calls.succeeds(|rooms| create_stream(rooms).boxed()).await {
+    while !migrator.calls.succeeds(|handles| create_stream(handles).boxed()).await {
         migrator.back_off("the stream cannot be created").await;
     }
     // Only the migration keeps retention from deleting every full segment.
@@ -72,18 +72,18 @@ async fn create_logs(migrator: &Migrator) {
     admin::create(NODES, TOPIC.topic, 1, &configs.map(|(name, value)| (name, value.to_owned()))).await;
 }
 
-async fn create_stream(rooms: Rooms) -> bool {
-    if rooms.image().require(Level::V6).is_err() {
+async fn create_stream(handles: NodeHandles) -> bool {
+    if handles.image().require(Level::V6).is_err() {
         return false;
     }
     let limits = StreamLimits { window_ms: 1_000, ..StreamLimits::default() };
     let rules = Some(SubjectStream { subjects: vec!["mirrored.*".to_owned()], limits, note: String::new() });
     let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name: STREAM.topic.to_owned(), rules };
 
-    let Ok(mut draft) = Box::pin(rooms.queues.topology().draft()).await else { return false };
+    let Ok(mut draft) = Box::pin(handles.queues.topology().draft()).await else { return false };
     let Ok(declared) = draft.declare(Declaration::Stream(stream)) else { return false };
     let Some(command) = declared else { return true };
-    Box::pin(rooms.queues.topology().commit_drafted(&Caller::owner(), &command)).await.is_ok()
+    Box::pin(handles.queues.topology().commit_drafted(&Caller::owner(), &command)).await.is_ok()
 }
 
 async fn migrate(seed: u64, migrator: &Migrator) -> Result<()> {
@@ -116,7 +116,7 @@ async fn migrate(seed: u64, migrator: &Migrator) -> Result<()> {
         migrator.back_off(error).await;
     }
     loop {
-        match migrator.calls.ask(CLIENT_TIMEOUT, |rooms| read_stream(rooms).boxed()).await.flatten() {
+        match migrator.calls.ask(CLIENT_TIMEOUT, |handles| read_stream(handles).boxed()).await.flatten() {
             Some(messages) => return stream.compare(STREAM, &messages),
             None => migrator.back_off("the stream cannot be read").await,
         }
@@ -232,9 +232,9 @@ async fn read_topic(migrator: &Migrator, client: &mut Client, mut next: i64, end
     Ok(messages)
 }
 
-async fn read_stream(rooms: Rooms) -> Option<Vec<Message>> {
-    let streams = rooms.queues.delivery().streams();
-    let stream = Permit::node(StreamHandle::from_queue(rooms.queues.topology().queue(DEFAULT_VHOST, STREAM.topic)?));
+async fn read_stream(handles: NodeHandles) -> Option<Vec<Message>> {
+    let streams = handles.queues.delivery().streams();
+    let stream = Permit::node(StreamHandle::from_queue(handles.queues.topology().queue(DEFAULT_VHOST, STREAM.topic)?));
     let entries = subjects::read_all(streams, &stream, ReadRange::tail(RangeBound::START, 4_096), None).await?;
     Some(entries.into_iter().map(|one| Message { offset: one.position.offset, ..Message::read(one.record) }).collect())
 }

@@ -10,7 +10,7 @@ use futures::future::{FutureExt, join_all};
 use model::controller::quotas::{QuotaChange, QuotaEntity, QuotaName};
 use model::stream::Id;
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
@@ -69,16 +69,16 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
 }
 
 async fn set_quota(calls: &RoomCalls) {
-    while !calls.succeeds(|rooms| propose(rooms).boxed()).await {
+    while !calls.succeeds(|handles| propose(handles).boxed()).await {
         sleep(5 * PAUSE).await;
     }
 }
 
-async fn propose(rooms: Rooms) -> bool {
+async fn propose(handles: NodeHandles) -> bool {
     let entity = QuotaEntity { client_id: Some(QuotaName::Named(METERED.to_owned())), ..QuotaEntity::default() };
     let rate = Some((BODIES_PER_SECOND * BODY_BYTES) as f64);
     let change = QuotaChange::new(entity, [("producer_byte_rate", rate), ("consumer_byte_rate", rate)]);
-    rooms.cluster.settings().change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
+    handles.cluster.settings().change_quota(&Caller::owner(), change.expect("a valid quota")).await.is_ok()
 }
 
 impl Greedy {

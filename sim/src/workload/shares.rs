@@ -14,7 +14,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
 use node_cluster::access::{Caller, Describe};
 use node_delivery::{CursorAddress, CursorError, NamedCursorDetail};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -179,11 +179,11 @@ fn has_begun_anew(history: &SharedHistory) -> bool {
 
 /// Whether the leader of each partition answers, and the group's cursor there, if any, is as wanted.
 async fn cursors_are(calls: &RoomCalls, group: &'static str, is_wanted: CursorTest) -> bool {
-    calls.succeeds(move |rooms| look(rooms, group, is_wanted).boxed()).await
+    calls.succeeds(move |handles| look(handles, group, is_wanted).boxed()).await
 }
 
-async fn look(rooms: Rooms, name: &'static str, is_wanted: CursorTest) -> bool {
-    let administration = rooms.queues.delivery().administration();
+async fn look(handles: NodeHandles, name: &'static str, is_wanted: CursorTest) -> bool {
+    let administration = handles.queues.delivery().administration();
     for index in 0..PHOTOS.partitions {
         let address = CursorAddress { vhost: DEFAULT_VHOST, stream: PHOTOS.name, partition: Some(index), name };
         let Ok(cursor) = administration.cursor_for(&Caller::owner(), Describe, address) else { return false };

@@ -18,7 +18,7 @@ use futures::future::{FutureExt, join_all};
 use model::controller::topology::DEFAULT_VHOST;
 use node_cluster::access::{AlterConfigs, Caller};
 use node_delivery::CursorAddress;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
@@ -116,7 +116,7 @@ async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
     admin::configure_topic(NODES, STREAM, &configs).await;
 
     for (group, rules) in [(LIMITED, LIMITED_RULES), (KEYED, KEYED_RULES)] {
-        while !calls.succeeds(move |rooms| set_rules(rooms, group, rules).boxed()).await {
+        while !calls.succeeds(move |handles| set_rules(handles, group, rules).boxed()).await {
             client.pause(100..300).await;
         }
     }
@@ -124,10 +124,10 @@ async fn prepare(mut client: Client, limit: Limit, calls: &RoomCalls) -> bool {
 }
 
 /// Returns whether the node confirms the rules, for which Redis has no command.
-async fn set_rules(rooms: Rooms, group: &'static str, rules: &'static [(&'static str, &'static str)]) -> bool {
+async fn set_rules(handles: NodeHandles, group: &'static str, rules: &'static [(&'static str, &'static str)]) -> bool {
     let owner = Caller::owner();
     let address = CursorAddress { vhost: DEFAULT_VHOST, stream: STREAM, partition: None, name: group };
-    let administration = rooms.queues.delivery().administration();
+    let administration = handles.queues.delivery().administration();
     let Ok(cursor) = administration.cursor_for(&owner, AlterConfigs, address) else { return false };
 
     let rules = rules.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();

@@ -8,7 +8,7 @@ use model::controller::topology::DEFAULT_VHOST;
 use model::subject;
 use node_cluster::access::{Permit, Read};
 use node_delivery::{RangeBound, ReadRange, StreamEntry, StreamGateway, StreamHandle};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
@@ -31,8 +31,9 @@ pub async fn compare(calls: &RoomCalls, history: &SharedHistory, stream: &str, r
     let search = Search { is_wide: rng.random(), backwards: rng.random() };
     let difference = Arc::new(OnceLock::new());
     let (name, noted) = (stream.to_owned(), difference.clone());
-    let comparing = move |rooms: Rooms| async move { note_difference(&rooms, &name, search, &noted).await.is_some() };
-    let has_answered = calls.succeeds(move |rooms| comparing(rooms).boxed()).await;
+    let comparing =
+        move |handles: NodeHandles| async move { note_difference(&handles, &name, search, &noted).await.is_some() };
+    let has_answered = calls.succeeds(move |handles| comparing(handles).boxed()).await;
 
     if let Some(words) = difference.get() {
         history.borrow_mut().violate(now(), format!("S21 IndexAsScan: in {stream}, {words}"));
@@ -41,9 +42,14 @@ pub async fn compare(calls: &RoomCalls, history: &SharedHistory, stream: &str, r
     }
 }
 
-async fn note_difference(rooms: &Rooms, name: &str, search: Search, difference: &OnceLock<String>) -> Option<()> {
-    let streams = rooms.queues.delivery().streams();
-    let stream = Permit::node(StreamHandle::from_queue(rooms.queues.topology().queue(DEFAULT_VHOST, name)?));
+async fn note_difference(
+    handles: &NodeHandles,
+    name: &str,
+    search: Search,
+    difference: &OnceLock<String>,
+) -> Option<()> {
+    let streams = handles.queues.delivery().streams();
+    let stream = Permit::node(StreamHandle::from_queue(handles.queues.topology().queue(DEFAULT_VHOST, name)?));
     let scan = ReadRange::tail(RangeBound::START, SCANNED_MAX);
 
     let before = read_all(streams, &stream, scan, None).await?;

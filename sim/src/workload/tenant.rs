@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
@@ -33,8 +33,8 @@ const PARTITION: Partition = Partition { topic: GUARDED, index: 0 };
 
 /// Makes the Redis stream.
 pub async fn create_key(calls: &RoomCalls, history: &SharedHistory) {
-    let create = |rooms: Rooms| {
-        async move { rooms.queues.streams().create(&Caller::owner(), GUARDED_KEY).await.is_ok() }.boxed()
+    let create = |handles: NodeHandles| {
+        async move { handles.queues.streams().create(&Caller::owner(), GUARDED_KEY).await.is_ok() }.boxed()
     };
     while !calls.succeeds(create).await {
         sleep(PAUSE).await;

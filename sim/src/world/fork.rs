@@ -10,7 +10,7 @@ use model::controller::NewTopic;
 use node_cluster::access::{Caller, Permit};
 use node_cluster::log::NewRecord;
 use node_cluster::random_topic_id;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::RngExt;
 
 use super::World;
@@ -89,9 +89,9 @@ impl World {
         })?;
 
         let writer = self.machine(nodes[0]);
-        let rooms = writer.view().rooms.expect("a ready node runs");
-        writer.spawn(write(rooms.clone()));
-        let group = || rooms.image().topic(TOPIC).map(|topic| topic.partitions[0].group);
+        let handles = writer.view().handles.expect("a ready node runs");
+        writer.spawn(write(handles.clone()));
+        let group = || handles.image().topic(TOPIC).map(|topic| topic.partitions[0].group);
         self.wait_until("every node has records", |world| {
             group().is_some_and(|group| nodes.iter().all(|node| world.disks.durable(*node, group, 5).is_some()))
         })?;
@@ -131,13 +131,13 @@ impl World {
 }
 
 /// Creates the topic and appends to it, until the process ends.
-async fn write(rooms: Rooms) {
+async fn write(handles: NodeHandles) {
     let topic = loop {
-        if let Some(topic) = rooms.image().topic(TOPIC) {
+        if let Some(topic) = handles.image().topic(TOPIC) {
             break Permit::node(topic.clone());
         }
         let topic = NewTopic { partitions: 1, replication: 3, ..NewTopic::named(TOPIC, random_topic_id()) };
-        let _created_or_not = rooms.cluster.topics().create(&Caller::owner(), topic, false).await;
+        let _created_or_not = handles.cluster.topics().create(&Caller::owner(), topic, false).await;
         tokio::time::sleep(WRITE_EVERY).await;
     };
 
@@ -152,7 +152,7 @@ async fn write(rooms: Rooms) {
             value: Some(&value),
             headers: Vec::new(),
         };
-        if let Ok(admitted) = rooms.log.admit_record(&record) {
+        if let Ok(admitted) = handles.log.admit_record(&record) {
             let _stored_or_not = admitted.send().await;
         }
         tokio::time::sleep(WRITE_EVERY).await;

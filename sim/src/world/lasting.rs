@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use model::GroupId;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use raft::Group;
 use rand::RngExt;
 
@@ -262,8 +262,8 @@ impl LastingRun {
         self.world
             .views()
             .into_iter()
-            .filter_map(|view| view.rooms)
-            .flat_map(|rooms| rooms.cluster.replicas().rafts())
+            .filter_map(|view| view.handles)
+            .flat_map(|handles| handles.cluster.replicas().rafts())
             .collect()
     }
 
@@ -340,13 +340,13 @@ fn rack_of(node: u32) -> &'static str {
 }
 
 /// A node's verdict and readiness, and one line for each of its replicas.
-fn describe(rooms: &Rooms) -> String {
-    let readiness = rooms.cluster.health().readiness();
+fn describe(handles: &NodeHandles) -> String {
+    let readiness = handles.cluster.health().readiness();
     let ready = if readiness.ready { "ready".to_owned() } else { format!("not ready ({})", readiness.reason) };
-    let mut lines = vec![format!("{:?}, {ready}", rooms.verdicts().own())];
+    let mut lines = vec![format!("{:?}, {ready}", handles.verdicts().own())];
 
-    let image = rooms.image();
-    for replica in rooms.cluster.replicas().rafts() {
+    let image = handles.image();
+    for replica in handles.cluster.replicas().rafts() {
         let name = image.partition_of_group(replica.id()).map_or("controller", |(topic, _)| topic.name.as_str());
         let metrics = replica.metrics();
         let voters: Vec<u32> = metrics.status.voters.iter().map(|voter| voter.node().0).collect();

@@ -124,9 +124,10 @@ fn wanted_leaders(world: &World) -> Option<[(GroupId, u32); 5]> {
 
 fn move_leader(world: &mut World, group: GroupId, node: u32) -> Result<(), String> {
     let nth = (0..u32::MAX).find(|nth| world.group(*nth) == Some(group)).expect("the image has the group");
-    let rooms = world.machine(node).view().rooms.expect("a ready node runs");
+    let handles = world.machine(node).view().handles.expect("a ready node runs");
     for _ in 0..TRANSFER_ATTEMPTS {
-        if rooms.cluster.replicas().rafts().into_iter().any(|raft| raft.id() == group && raft.status_now().is_leader) {
+        if handles.cluster.replicas().rafts().into_iter().any(|raft| raft.id() == group && raft.status_now().is_leader)
+        {
             return Ok(());
         }
         world.transfer(nth, node);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use model::controller::security::{SecurityChange, Update, UserChange};
 use node_cluster::access::{Access, AccessError, Caller, PasswordSource, Principal};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
@@ -63,22 +63,22 @@ fn check_node(world: &mut World, node: u32) -> Result<(), String> {
         world.views().iter().filter(|view| view.node <= NODES).all(View::is_ready)
     })?;
 
-    let rooms = world.machine(node).view().rooms.expect("a ready node runs");
+    let handles = world.machine(node).view().handles.expect("a ready node runs");
     let outcome: Arc<OnceLock<Result<(), String>>> = Arc::default();
     let report = outcome.clone();
     world.machine(node).spawn(async move {
-        let checked = Box::pin(check_logins(&rooms)).await;
+        let checked = Box::pin(check_logins(&handles)).await;
         let _set_once = report.set(checked.map_err(|error| format!("tokens_checked: node {node}: {error:#}")));
     });
     world.wait_until("the logins are checked", |_| outcome.get().is_some())?;
     outcome.get().cloned().expect("the wait has ended")
 }
 
-async fn check_logins(rooms: &Rooms) -> anyhow::Result<()> {
-    let access = &rooms.access;
+async fn check_logins(handles: &NodeHandles) -> anyhow::Result<()> {
+    let access = &handles.access;
     let binding = Update::Set(access.tokens().binding(PODS, SUBJECT)?);
     let change = SecurityChange::PutUser(UserChange { name: USER.to_owned(), binding, ..UserChange::default() });
-    while rooms.cluster.security().secure_one(&Caller::owner(), change.clone()).await.is_err() {
+    while handles.cluster.security().secure_one(&Caller::owner(), change.clone()).await.is_err() {
         sleep(Duration::from_millis(100)).await;
     }
 

@@ -13,7 +13,7 @@ use model::controller::topology::Queue;
 use model::exchange::{Args, Binding, Destination};
 use node_cluster::access::Caller;
 use node_queues::{BindingReport, DestinationKind};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -56,51 +56,61 @@ impl Ends {
         })
     }
 
-    fn all(&self, rooms: &Rooms) -> Result<Vec<BindingReport>, ApiError> {
+    fn all(&self, handles: &NodeHandles) -> Result<Vec<BindingReport>, ApiError> {
         let Binding { source, destination, .. } = self.binding()?.into();
-        Ok(select(rooms, &self.vhost, Some(&source), Some(&destination)))
+        Ok(select(handles, &self.vhost, Some(&source), Some(&destination)))
     }
 
     /// Also matches the unescaped routing key, which scripts use to name a binding.
-    fn one(&self, rooms: &Rooms) -> Result<BindingReport, ApiError> {
-        let all = self.all(rooms)?;
+    fn one(&self, handles: &NodeHandles) -> Result<BindingReport, ApiError> {
+        let all = self.all(handles)?;
         let unescaped = || all.iter().find(|binding| with_arguments(&binding.key, binding) == self.key);
         let found = all.iter().find(|binding| properties_key(binding) == self.key).or_else(unescaped);
         found.cloned().ok_or_else(ApiError::not_found)
     }
 }
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let vhosts = rooms.queues.topology().vhosts().into_iter().filter(|vhost| scope.has(vhost));
-    views(vhosts.flat_map(|vhost| select(&rooms, &vhost, None, None)))
+pub async fn list(State(handles): State<NodeHandles>, scope: Scope) -> Json<Value> {
+    let vhosts = handles.queues.topology().vhosts().into_iter().filter(|vhost| scope.has(vhost));
+    views(vhosts.flat_map(|vhost| select(&handles, &vhost, None, None)))
 }
 
-pub async fn from_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
-    let exchange = exchanges::find(&rooms, named)?;
-    Ok(views(select(&rooms, &exchange.vhost, Some(&exchange.name), None)))
+pub async fn from_exchange(
+    State(handles): State<NodeHandles>,
+    Path(named): Path<Named>,
+) -> Result<Json<Value>, ApiError> {
+    let exchange = exchanges::find(&handles, named)?;
+    Ok(views(select(&handles, &exchange.vhost, Some(&exchange.name), None)))
 }
 
-pub async fn to_exchange(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
-    let exchange = exchanges::find(&rooms, named)?;
-    Ok(views(select(&rooms, &exchange.vhost, None, Some(&Destination::Exchange(exchange.name)))))
+pub async fn to_exchange(
+    State(handles): State<NodeHandles>,
+    Path(named): Path<Named>,
+) -> Result<Json<Value>, ApiError> {
+    let exchange = exchanges::find(&handles, named)?;
+    Ok(views(select(&handles, &exchange.vhost, None, Some(&Destination::Exchange(exchange.name)))))
 }
 
 /// A missing queue has no bindings. A 404 would fail Datadog's whole check when a listed queue is deleted meanwhile.
-pub async fn to_queue(State(rooms): State<Rooms>, _: Scope, Path(queue): Path<Named>) -> Json<Value> {
-    views(select(&rooms, &queue.vhost, None, Some(&Destination::Queue(queue.name))))
+pub async fn to_queue(State(handles): State<NodeHandles>, _: Scope, Path(queue): Path<Named>) -> Json<Value> {
+    views(select(&handles, &queue.vhost, None, Some(&Destination::Queue(queue.name))))
 }
 
-pub async fn between(State(rooms): State<Rooms>, _: Scope, Path(ends): Path<Ends>) -> Result<Json<Value>, ApiError> {
-    Ok(views(ends.all(&rooms)?))
+pub async fn between(
+    State(handles): State<NodeHandles>,
+    _: Scope,
+    Path(ends): Path<Ends>,
+) -> Result<Json<Value>, ApiError> {
+    Ok(views(ends.all(&handles)?))
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(ends): Path<Ends>) -> Result<Json<Value>, ApiError> {
-    Ok(Json(view(ends.one(&rooms)?)))
+pub async fn one(State(handles): State<NodeHandles>, Path(ends): Path<Ends>) -> Result<Json<Value>, ApiError> {
+    Ok(Json(view(ends.one(&handles)?)))
 }
 
 /// The header `Location` of the response ends with the new binding's `properties_key`.
 pub async fn bind(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(ends): Path<Ends>,
     body: Bytes,
@@ -109,22 +119,22 @@ pub async fn bind(
     let key = fields.text("routing_key")?.unwrap_or_default();
     let binding = BindingReport { key, arguments: fields.table("arguments")?, ..ends.binding()? };
     let location = format!("{}/{}", escaped(&binding.destination), escaped(&properties_key(&binding)));
-    rooms.queues.topology().bind(&caller, &ends.vhost, binding.into()).await?;
+    handles.queues.topology().bind(&caller, &ends.vhost, binding.into()).await?;
     Ok((StatusCode::CREATED, [(header::LOCATION, location.replace("%7E", "~"))]).into_response())
 }
 
 pub async fn unbind(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(ends): Path<Ends>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.topology().unbind(&caller, &ends.vhost, ends.one(&rooms)?.into()).await?;
+    handles.queues.topology().unbind(&caller, &ends.vhost, ends.one(&handles)?.into()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The bindings of a virtual host that have these ends; `None` is any.
-fn select(rooms: &Rooms, vhost: &str, from: Option<&str>, to: Option<&Destination>) -> Vec<BindingReport> {
-    let image = rooms.image();
+fn select(handles: &NodeHandles, vhost: &str, from: Option<&str>, to: Option<&Destination>) -> Vec<BindingReport> {
+    let image = handles.image();
     let Some(topology) = image.topology.vhost(vhost) else { return Vec::new() };
     let implicit = |queue: &Arc<Queue>| Binding {
         source: String::new(),

@@ -5,60 +5,60 @@ use axum::extract::{Path, State};
 use model::GroupId;
 use node_base::Gathered;
 use node_cluster::{ChannelReport, Channels, ConnectionReport, ConsumerKey, ConsumerReport};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Map, Value, json};
 
 use super::request::Scope;
 use super::{ApiError, connections, node_name};
 use crate::gathered::GatheredJson;
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
+pub async fn list(State(handles): State<NodeHandles>, scope: Scope) -> GatheredJson<Value> {
     of_live_nodes(
-        &rooms,
-        views(&rooms.queues.delivery().reports().channels(None).await, |connection| scope.has(&connection.vhost)),
+        &handles,
+        views(&handles.queues.delivery().reports().channels(None).await, |connection| scope.has(&connection.vhost)),
     )
 }
 
 pub async fn of_connection(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     scope: Scope,
     Path(name): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
-    connections::find(&rooms, &scope, &name).await?;
+    connections::find(&handles, &scope, &name).await?;
     Ok(Json(
-        views(&rooms.queues.delivery().reports().channels(None).await, |connection| connection.name == name).into(),
+        views(&handles.queues.delivery().reports().channels(None).await, |connection| connection.name == name).into(),
     ))
 }
 
 pub async fn one(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     scope: Scope,
     Path(wanted): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
-    let all = rooms.queues.delivery().reports().channels(None).await;
+    let all = handles.queues.delivery().reports().channels(None).await;
     let is_wanted = |connection: &ConnectionReport, channel: &ChannelReport| {
         name(connection, channel) == wanted && scope.has(&connection.vhost)
     };
     let found = each(&all).find(|(connection, channel)| is_wanted(connection, channel));
     let (connection, channel) = found.ok_or_else(ApiError::not_found)?;
     let mut view = view(connection, channel);
-    view["consumer_details"] = consumer_views(&rooms, &all, is_wanted).into();
+    view["consumer_details"] = consumer_views(&handles, &all, is_wanted).into();
     Ok(Json(view))
 }
 
-pub async fn consumers(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
-    let all = rooms.queues.delivery().reports().channels(None).await;
-    of_live_nodes(&rooms, consumer_views(&rooms, &all, |connection, _| scope.has(&connection.vhost)))
+pub async fn consumers(State(handles): State<NodeHandles>, scope: Scope) -> GatheredJson<Value> {
+    let all = handles.queues.delivery().reports().channels(None).await;
+    of_live_nodes(&handles, consumer_views(&handles, &all, |connection, _| scope.has(&connection.vhost)))
 }
 
-pub async fn consumers_of(rooms: &Rooms, queue: GroupId) -> Value {
-    consumer_views(rooms, &rooms.queues.delivery().reports().channels(Some(queue)).await, |_, _| true).into()
+pub async fn consumers_of(handles: &NodeHandles, queue: GroupId) -> Value {
+    consumer_views(handles, &handles.queues.delivery().reports().channels(Some(queue)).await, |_, _| true).into()
 }
 
-fn of_live_nodes(rooms: &Rooms, rows: Vec<Value>) -> GatheredJson<Value> {
+fn of_live_nodes(handles: &NodeHandles, rows: Vec<Value>) -> GatheredJson<Value> {
     GatheredJson(Gathered {
         rows,
-        lacks: rooms.cluster.connections().missing_nodes_warning(|node| rooms.is_alive(node)),
+        lacks: handles.cluster.connections().missing_nodes_warning(|node| handles.is_alive(node)),
     })
 }
 
@@ -90,11 +90,11 @@ fn view(connection: &ConnectionReport, channel: &ChannelReport) -> Value {
 }
 
 fn consumer_views(
-    rooms: &Rooms,
+    handles: &NodeHandles,
     all: &Channels,
     is_wanted: impl Fn(&ConnectionReport, &ChannelReport) -> bool,
 ) -> Vec<Value> {
-    let image = rooms.image();
+    let image = handles.image();
     let mut views = Vec::new();
     for (connection, channel) in each(all).filter(|(connection, channel)| is_wanted(connection, channel)) {
         let details = json!({
@@ -105,7 +105,7 @@ fn consumer_views(
         for (tag, consumer) in &channel.consumers {
             let topic = image.partition_of_group(consumer.queue);
             let Some(queue) = topic.and_then(|(topic, _)| image.queue_of_topic(topic.id)) else { continue };
-            let rules = rooms.queues.topology().rules(queue).arguments;
+            let rules = handles.queues.topology().rules(queue).arguments;
             let key = ConsumerKey { gateway: connection.node, number: consumer.number };
             let status = match rules.single_active_consumer {
                 false => "up",

@@ -6,33 +6,42 @@ use axum::{Extension, Json};
 use node_base::Gathered;
 use node_cluster::access::Caller;
 use node_cluster::{BlockedConnections, ConnectionReport};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::request::Scope;
 use super::{ApiError, node_name};
 use crate::gathered::GatheredJson;
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> GatheredJson<Value> {
-    views(&rooms, |connection| scope.has(&connection.vhost)).await
+pub async fn list(State(handles): State<NodeHandles>, scope: Scope) -> GatheredJson<Value> {
+    views(&handles, |connection| scope.has(&connection.vhost)).await
 }
 
-pub async fn of_user(State(rooms): State<Rooms>, scope: Scope, Path(user): Path<String>) -> GatheredJson<Value> {
-    views(&rooms, |connection| connection.user == user && scope.has(&connection.vhost)).await
+pub async fn of_user(
+    State(handles): State<NodeHandles>,
+    scope: Scope,
+    Path(user): Path<String>,
+) -> GatheredJson<Value> {
+    views(&handles, |connection| connection.user == user && scope.has(&connection.vhost)).await
 }
 
-async fn views(rooms: &Rooms, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> GatheredJson<Value> {
-    let (all, blocked) = tokio::join!(rooms.cluster.connections().gather_amqp(), rooms.cluster.connections().blocked());
+async fn views(handles: &NodeHandles, is_wanted: impl Fn(&&ConnectionReport) -> bool) -> GatheredJson<Value> {
+    let (all, blocked) =
+        tokio::join!(handles.cluster.connections().gather_amqp(), handles.cluster.connections().blocked());
     let rows = all.rows.iter().filter(is_wanted).map(|connection| view(connection, blocked.as_ref())).collect();
     GatheredJson(Gathered { rows, lacks: all.lacks })
 }
 
-pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    Ok(Json(view(&find(&rooms, &scope, &name).await?, rooms.cluster.connections().blocked().await.as_ref())))
+pub async fn one(
+    State(handles): State<NodeHandles>,
+    scope: Scope,
+    Path(name): Path<String>,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(view(&find(&handles, &scope, &name).await?, handles.cluster.connections().blocked().await.as_ref())))
 }
 
-pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<ConnectionReport, ApiError> {
-    rooms
+pub async fn find(handles: &NodeHandles, scope: &Scope, name: &str) -> Result<ConnectionReport, ApiError> {
+    handles
         .cluster
         .connections()
         .list_amqp()
@@ -43,23 +52,23 @@ pub async fn find(rooms: &Rooms, scope: &Scope, name: &str) -> Result<Connection
 }
 
 pub async fn close(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     headers: HeaderMap,
 ) -> Result<StatusCode, ApiError> {
-    let closed = rooms.cluster.operated_by(&caller)?.close_connection(&name, reason(&headers)).await;
+    let closed = handles.cluster.operated_by(&caller)?.close_connection(&name, reason(&headers)).await;
     if closed { Ok(StatusCode::NO_CONTENT) } else { Err(ApiError::not_found()) }
 }
 
 pub async fn close_of_user(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(user): Path<String>,
     headers: HeaderMap,
 ) -> Result<StatusCode, ApiError> {
-    let cluster = rooms.cluster.operated_by(&caller)?;
-    for connection in rooms.cluster.connections().list_amqp().await {
+    let cluster = handles.cluster.operated_by(&caller)?;
+    for connection in handles.cluster.connections().list_amqp().await {
         if connection.user == user {
             cluster.close_connection(&connection.name, reason(&headers)).await;
         }

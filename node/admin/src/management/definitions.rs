@@ -10,7 +10,7 @@ use model::controller::topology::SUBJECTS_EXCHANGE;
 use model::stream::StreamLimits;
 use node_cluster::access::{Caller, RequiredAccess};
 use node_queues::{BindingReport, DestinationKind, RABBITMQ_VERSION, StreamDeclaration};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::permissions::{Of, Which};
@@ -25,13 +25,17 @@ pub const OWN_EXCHANGES: &str = "flotilla_exchanges";
 pub const OWN_BINDINGS: &str = "flotilla_bindings";
 
 /// Exclusive queues and their bindings are left out: they end with their connection.
-pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>, scope: Scope) -> Json<Value> {
-    let has_users = scope.vhost.is_none() && rooms.access.allows(&caller, RequiredAccess::SEE_SECURITY).is_ok();
-    let users = if has_users { users::definitions(&rooms) } else { json!([]) };
-    let grants = |of| if has_users { Which::default().views(&rooms, of) } else { Vec::new() };
+pub async fn export(
+    State(handles): State<NodeHandles>,
+    Extension(caller): Extension<Caller>,
+    scope: Scope,
+) -> Json<Value> {
+    let has_users = scope.vhost.is_none() && handles.access.allows(&caller, RequiredAccess::SEE_SECURITY).is_ok();
+    let users = if has_users { users::definitions(&handles) } else { json!([]) };
+    let grants = |of| if has_users { Which::default().views(&handles, of) } else { Vec::new() };
 
-    let mut queues = rooms.queues.reports().queue_declarations();
-    let image = rooms.image();
+    let mut queues = handles.queues.reports().queue_declarations();
+    let image = handles.image();
     let vhosts = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
     let logs =
         image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values()).filter(|log| scope.has(&log.vhost));
@@ -40,7 +44,7 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
     queues.retain(|queue| scope.has(&queue.vhost) && !own.contains_key(&(&queue.vhost, &queue.name)));
     let exported: BTreeSet<_> = queues.iter().map(|queue| (&queue.vhost, &queue.name)).collect();
 
-    let mut exchanges = rooms.queues.reports().exchanges();
+    let mut exchanges = handles.queues.reports().exchanges();
     exchanges.retain(|exchange| scope.has(&exchange.vhost));
     let own_exchanges = exchanges.iter().filter(|exchange| exchange.name == SUBJECTS_EXCHANGE);
     let own_exchanges: Vec<_> = own_exchanges.map(|one| json!({ "vhost": one.vhost, "name": one.name })).collect();
@@ -48,7 +52,7 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
 
     let mut common_bindings = Vec::new();
     let mut own_bindings = Vec::new();
-    for binding in rooms.queues.reports().bindings().iter().filter(|binding| scope.has(&binding.vhost)) {
+    for binding in handles.queues.reports().bindings().iter().filter(|binding| scope.has(&binding.vhost)) {
         let BindingReport { vhost, source, destination, destination_type, .. } = binding;
         let is_own = match (destination_type, own.get(&(vhost, destination))) {
             (DestinationKind::Exchange, _) => destination == SUBJECTS_EXCHANGE,
@@ -66,9 +70,9 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
         "product_name": "Flotilla", "product_version": env!("CARGO_PKG_VERSION"),
         "rabbit_version": RABBITMQ_VERSION, "rabbitmq_version": RABBITMQ_VERSION,
         "users": users, "permissions": grants(Of::Names), "topic_permissions": grants(Of::Topics),
-        "parameters": parameters(&rooms, &scope), "global_parameters": [],
+        "parameters": parameters(&handles, &scope), "global_parameters": [],
         "vhosts": vhosts.map(|(name, vhost)| vhosts::definition(name, vhost)).collect::<Value>(),
-        "policies": policies::within(&rooms, &scope),
+        "policies": policies::within(&handles, &scope),
         "queues": queues,
         "exchanges": exchanges.iter().map(exchanges::view).collect::<Value>(),
         "bindings": common_bindings,
@@ -82,8 +86,8 @@ pub async fn export(State(rooms): State<Rooms>, Extension(caller): Extension<Cal
     Json(document)
 }
 
-fn parameters(rooms: &Rooms, scope: &Scope) -> Vec<Value> {
-    let mut rows = limits::within(rooms, scope);
+fn parameters(handles: &NodeHandles, scope: &Scope) -> Vec<Value> {
+    let mut rows = limits::within(handles, scope);
     for row in &mut rows {
         row["component"] = limits::COMPONENT.into();
         row["name"] = "limits".into();

@@ -6,54 +6,54 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use node_cluster::access::Caller;
 use node_queues::ExchangeReport;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::ApiError;
 use super::fields::{Fields, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let mut all = rooms.queues.reports().exchanges();
-    all.extend(rooms.queues.topology().vhosts().into_iter().map(default_exchange));
+pub async fn list(State(handles): State<NodeHandles>, scope: Scope) -> Json<Value> {
+    let mut all = handles.queues.reports().exchanges();
+    all.extend(handles.queues.topology().vhosts().into_iter().map(default_exchange));
     all.retain(|exchange| scope.has(&exchange.vhost));
     all.sort_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
     Json(all.iter().map(view).map(with_undefined).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
-    Ok(Json(with_undefined(view(&find(&rooms, named)?))))
+pub async fn one(State(handles): State<NodeHandles>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
+    Ok(Json(with_undefined(view(&find(&handles, named)?))))
 }
 
 pub async fn declare(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let mut fields = Fields::of_body(&body)?;
-    let existed = rooms.queues.topology().exchange(&vhost, &name).is_some();
+    let existed = handles.queues.topology().exchange(&vhost, &name).is_some();
     let kind = fields.text("type")?.unwrap_or_else(|| "direct".to_owned());
-    rooms.queues.reports().declare_wanted_exchange(&caller, fields.exchange(vhost, name, kind)?).await?;
+    handles.queues.reports().declare_wanted_exchange(&caller, fields.exchange(vhost, name, kind)?).await?;
     Ok(declared(existed))
 }
 
 pub async fn delete(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     Query(conditions): Query<Conditions>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.topology().delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
+    handles.queues.topology().delete_exchange(&caller, &vhost, &name, conditions.if_unused).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The exchange that a path names.
-pub fn find(rooms: &Rooms, Named { vhost, name }: Named) -> Result<ExchangeReport, ApiError> {
-    if real_name(&name).is_empty() && rooms.queues.topology().has_vhost(&vhost) {
+pub fn find(handles: &NodeHandles, Named { vhost, name }: Named) -> Result<ExchangeReport, ApiError> {
+    if real_name(&name).is_empty() && handles.queues.topology().has_vhost(&vhost) {
         return Ok(default_exchange(vhost));
     }
-    let exchange = rooms.queues.topology().exchange(&vhost, &name).ok_or_else(ApiError::not_found)?;
+    let exchange = handles.queues.topology().exchange(&vhost, &name).ok_or_else(ApiError::not_found)?;
     Ok(ExchangeReport::of(&vhost, &exchange))
 }
 

@@ -21,7 +21,7 @@ use model::limits::{QUOTAS_MAX, USERS_MAX};
 use node_cluster::access::{Caller, RequiredAccess, check_expressions};
 use node_cluster::{NotSecured, NotSet};
 use node_queues::{Draft, TopologyFailure};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinSet, coop};
@@ -78,7 +78,7 @@ struct Plan {
 }
 
 pub async fn post(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(imports): Extension<Arc<Imports>>,
     Extension(caller): Extension<Caller>,
     scope: Scope,
@@ -89,32 +89,32 @@ pub async fn post(
     running.join_next().await;
 
     let Plan { steps, users, grants, limits, mut report } =
-        plan(&rooms, &caller, Document::read(&body, scope.vhost)?).await?;
+        plan(&handles, &caller, Document::read(&body, scope.vhost)?).await?;
     if options.dry_run {
         for Step { label, command } in steps {
             // The document's own grants may give the caller what it lacks now.
             report.count(
                 label,
-                if grants.is_empty() { rooms.queues.topology().try_drafted(&caller, &command) } else { Ok(()) },
+                if grants.is_empty() { handles.queues.topology().try_drafted(&caller, &command) } else { Ok(()) },
             );
         }
         users.iter().chain(&grants).for_each(|(label, _)| report.count_made(label.kind));
-        for (label, outcome) in limit(&rooms, &caller, limits, true).await.map_err(ApiError::unavailable)? {
+        for (label, outcome) in limit(&handles, &caller, limits, true).await.map_err(ApiError::unavailable)? {
             report.count(label, outcome);
         }
         return Ok(Report { state: Stage::DryRun, ..report }.into_response());
     }
 
-    for (label, outcome) in secure(&rooms, &caller, users).await? {
+    for (label, outcome) in secure(&handles, &caller, users).await? {
         report.count(label, outcome);
     }
     let (raised, limits): (Vec<_>, Vec<_>) =
-        limits.into_iter().partition(|(_, change)| rooms.image().allows_more_queues(change));
-    for (label, outcome) in limit(&rooms, &caller, raised, false).await.map_err(ApiError::unavailable)? {
+        limits.into_iter().partition(|(_, change)| handles.image().allows_more_queues(change));
+    for (label, outcome) in limit(&handles, &caller, raised, false).await.map_err(ApiError::unavailable)? {
         report.count(label, outcome);
     }
     imports.report.send_replace(Report { state: Stage::Running, remaining: steps.len(), ..report });
-    running.spawn(run(rooms, caller, steps, grants, limits, imports.report.clone()));
+    running.spawn(run(handles, caller, steps, grants, limits, imports.report.clone()));
     running.join_next().await;
     Ok(imports.report.borrow().clone().into_response())
 }
@@ -123,10 +123,10 @@ pub async fn status(Extension(imports): Extension<Arc<Imports>>) -> Json<Report>
     Json(imports.report.borrow().clone())
 }
 
-async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan, ApiError> {
-    let mut draft = rooms.queues.topology().draft().await?;
+async fn plan(handles: &NodeHandles, caller: &Caller, document: Document) -> Result<Plan, ApiError> {
+    let mut draft = handles.queues.topology().draft().await?;
     let Document { rows, mut report, .. } = document;
-    raise_limits(&mut draft, &rooms.image(), &rows);
+    raise_limits(&mut draft, &handles.image(), &rows);
     let mut steps = Vec::new();
     let mut users = Vec::new();
     let mut grants = Vec::new();
@@ -161,17 +161,17 @@ async fn plan(rooms: &Rooms, caller: &Caller, document: Document) -> Result<Plan
         coop::consume_budget().await;
     }
 
-    for queue in draft.newly_limited(&rooms.image()) {
+    for queue in draft.newly_limited(&handles.image()) {
         report.note_limited(Label { kind: Kind::Queue, name: queue.name.clone(), vhost: queue.vhost.clone() });
     }
-    if rooms.access.allows(caller, RequiredAccess::ADMINISTER).is_err() {
+    if handles.access.allows(caller, RequiredAccess::ADMINISTER).is_err() {
         for label in users.drain(..).map(|(label, _)| label).chain(grants.drain(..).map(|(label, _)| label)) {
             let why =
                 format!("only an administrator can import {}s: authenticate as a user with the role admin", label.kind);
             report.leave_out(label, why);
         }
     }
-    let mut security = Security::clone(rooms.image().security());
+    let mut security = Security::clone(handles.image().security());
     let users = plan_users(&mut security, users, &mut report).await;
     let grants = plan_grants(&mut security, grants, &mut report).await;
     let limits = plan_limits(&mut draft, limits, &mut report);
@@ -234,7 +234,7 @@ async fn plan_grants(draft: &mut Security, rows: Vec<(Label, Grant)>, report: &m
 
 /// Gives each row its outcome.
 async fn secure(
-    rooms: &Rooms,
+    handles: &NodeHandles,
     caller: &Caller,
     rows: Vec<Secure>,
 ) -> Result<Vec<(Label, Result<(), controller::Error>)>, NotSecured> {
@@ -242,7 +242,7 @@ async fn secure(
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let results = match rooms.cluster.security().secure(caller, changes).await {
+    let results = match handles.cluster.security().secure(caller, changes).await {
         Ok(secured) => secured.results,
         Err(NotSecured::Refused(all)) => vec![Err(all); labels.len()],
         Err(other) => return Err(other),
@@ -252,7 +252,7 @@ async fn secure(
 
 /// Gives each row its outcome; fails if the controller does not answer.
 async fn limit(
-    rooms: &Rooms,
+    handles: &NodeHandles,
     caller: &Caller,
     rows: Vec<Limits>,
     dry_run: bool,
@@ -261,7 +261,7 @@ async fn limit(
     if changes.is_empty() {
         return Ok(Vec::new());
     }
-    let results: Vec<_> = match rooms.cluster.settings().change_quotas(caller, changes, dry_run).await {
+    let results: Vec<_> = match handles.cluster.settings().change_quotas(caller, changes, dry_run).await {
         Ok(results) => results.into_iter().map(|result| result.map_err(|refused| refused.message)).collect(),
         Err(silent @ NotSet::Controller(_)) => return Err(silent.to_string()),
         Err(all) => vec![Err(all.to_string()); labels.len()],
@@ -270,7 +270,7 @@ async fn limit(
 }
 
 async fn run(
-    rooms: Rooms,
+    handles: NodeHandles,
     caller: Caller,
     steps: Vec<Step>,
     grants: Vec<Secure>,
@@ -280,13 +280,13 @@ async fn run(
     // A grant needs its virtual host, and the caller may need the grant for what follows.
     let (vhosts, rest) = steps.split_at(steps.partition_point(|step| step.label.kind == Kind::Vhost));
     let all = async {
-        propose(&rooms, &caller, vhosts, &report).await?;
-        for (label, outcome) in secure(&rooms, &caller, grants).await.map_err(|error| error.to_string())? {
+        propose(&handles, &caller, vhosts, &report).await?;
+        for (label, outcome) in secure(&handles, &caller, grants).await.map_err(|error| error.to_string())? {
             report.send_modify(|report| report.count(label, outcome));
         }
-        propose(&rooms, &caller, rest, &report).await?;
+        propose(&handles, &caller, rest, &report).await?;
         // The other limits come last: a virtual host may hold more queues than a limit that was lowered later.
-        for (label, outcome) in limit(&rooms, &caller, limits, false).await? {
+        for (label, outcome) in limit(&handles, &caller, limits, false).await? {
             report.send_modify(|report| report.count(label, outcome));
         }
         Ok::<(), String>(())
@@ -298,13 +298,18 @@ async fn run(
             Stage::Interrupted
         }
     };
-    rooms.cluster.metadata().spread(rooms.image().version).await;
+    handles.cluster.metadata().spread(handles.image().version).await;
     report.send_modify(|report| report.state = state);
     report.borrow().log();
 }
 
 /// Finishes one kind before the next begins: a binding needs its ends.
-async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch::Sender<Report>) -> Result<(), String> {
+async fn propose(
+    handles: &NodeHandles,
+    caller: &Caller,
+    steps: &[Step],
+    report: &watch::Sender<Report>,
+) -> Result<(), String> {
     let mut logged = Instant::now();
     let kinds: Vec<&[Step]> = steps.chunk_by(|one, next| one.label.kind == next.label.kind).collect();
     for steps in kinds {
@@ -315,7 +320,7 @@ async fn propose(rooms: &Rooms, caller: &Caller, steps: &[Step], report: &watch:
             _ => OTHERS_AT_ONCE,
         };
         let proposals = (0..steps.len())
-            .map(|at| async move { (at, rooms.queues.topology().commit_drafted(caller, &steps[at].command).await) });
+            .map(|at| async move { (at, handles.queues.topology().commit_drafted(caller, &steps[at].command).await) });
         let mut outcomes = stream::iter(proposals).buffer_unordered(at_once);
         while let Some((at, outcome)) = outcomes.next().await {
             if let Err(TopologyFailure::Unavailable(why)) = outcome {

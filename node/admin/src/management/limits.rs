@@ -10,7 +10,7 @@ use axum::{Extension, Json};
 use model::controller::TopologyError;
 use model::controller::quotas::{QUOTA_UNIT, QuotaChange, QuotaEntity, QuotaKey, QuotaName, Quotas};
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -42,8 +42,8 @@ pub fn of(quotas: &Quotas, entity: &QuotaEntity) -> Limits {
 }
 
 /// The rows of the virtual hosts that have limits.
-pub fn within(rooms: &Rooms, scope: &Scope) -> Vec<Value> {
-    let image = rooms.image();
+pub fn within(handles: &NodeHandles, scope: &Scope) -> Vec<Value> {
+    let image = handles.image();
     let row = |entity: &QuotaEntity| {
         let vhost = entity.vhost.as_ref().filter(|vhost| scope.has(vhost))?;
         Some(json!({ "vhost": vhost, "value": of(image.quotas(), entity) }))
@@ -51,18 +51,18 @@ pub fn within(rooms: &Rooms, scope: &Scope) -> Vec<Value> {
     image.quotas().iter().filter_map(|(entity, _)| row(entity)).collect()
 }
 
-pub async fn of_vhosts(State(rooms): State<Rooms>, scope: Scope) -> Json<Vec<Value>> {
-    Json(within(&rooms, &scope))
+pub async fn of_vhosts(State(handles): State<NodeHandles>, scope: Scope) -> Json<Vec<Value>> {
+    Json(within(&handles, &scope))
 }
 
 pub async fn of_users(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     only: Option<Path<String>>,
 ) -> Result<Json<Vec<Value>>, ApiError> {
-    let quotas = rooms.cluster.settings().quotas(&caller)?;
+    let quotas = handles.cluster.settings().quotas(&caller)?;
     let only = only.map(|Path(user)| user);
-    if only.as_ref().is_some_and(|user| !is_known(&rooms, user)) {
+    if only.as_ref().is_some_and(|user| !is_known(&handles, user)) {
         return Err(ApiError::not_found());
     }
     let row = |entity: &QuotaEntity| {
@@ -75,45 +75,45 @@ pub async fn of_users(
 }
 
 pub async fn set(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<LimitPath>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
     let Body { value } = request::read(&body)?;
-    path.change(&rooms, &caller, Some(value), StatusCode::BAD_REQUEST).await
+    path.change(&handles, &caller, Some(value), StatusCode::BAD_REQUEST).await
 }
 
 pub async fn delete(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<LimitPath>,
 ) -> Result<StatusCode, ApiError> {
-    path.change(&rooms, &caller, None, StatusCode::NOT_FOUND).await
+    path.change(&handles, &caller, None, StatusCode::NOT_FOUND).await
 }
 
 impl LimitPath {
     async fn change(
         self,
-        rooms: &Rooms,
+        handles: &NodeHandles,
         caller: &Caller,
         value: Option<i64>,
         for_unknown_user: StatusCode,
     ) -> Result<StatusCode, ApiError> {
-        if let Some(user) = self.user.as_ref().filter(|user| !is_known(rooms, user)) {
+        if let Some(user) = self.user.as_ref().filter(|user| !is_known(handles, user)) {
             return Err(ApiError::new(for_unknown_user, format!("there is no user '{user}'")));
         }
         let entity = QuotaEntity { user: self.user.map(QuotaName::Named), vhost: self.vhost, ..QuotaEntity::default() };
-        rooms.cluster.settings().change_quota(caller, checked(entity, &BTreeMap::from([(self.key, value)]))?).await?;
+        handles.cluster.settings().change_quota(caller, checked(entity, &BTreeMap::from([(self.key, value)]))?).await?;
         Ok(StatusCode::NO_CONTENT)
     }
 }
 
 /// A name with limits counts, since quotas may be set ahead of their user.
-fn is_known(rooms: &Rooms, user: &str) -> bool {
-    rooms.access.principal(user).is_some()
-        || rooms.config().listeners.amqp.users.has(user)
-        || !of(rooms.image().quotas(), &QuotaEntity::of_user(user)).is_empty()
+fn is_known(handles: &NodeHandles, user: &str) -> bool {
+    handles.access.principal(user).is_some()
+        || handles.config().listeners.amqp.users.has(user)
+        || !of(handles.image().quotas(), &QuotaEntity::of_user(user)).is_empty()
 }
 
 /// Whether a table of limits is missing or empty.

@@ -17,7 +17,7 @@ use node_base::message::{Content, properties, view};
 use node_cluster::access::{Caller, Read};
 use node_queues::publication::{InvalidMessage, NotConfirmed, PublishOutcome, PublishRequest};
 use node_queues::{ConsumeError, GetResult, PublishError};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -80,7 +80,7 @@ impl AckMode {
 
 /// Publishes a message. The response says whether any queue received it.
 pub async fn publish(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
@@ -94,7 +94,7 @@ pub async fn publish(
     let request =
         PublishRequest::new(&caller, &vhost, exchanges::real_name(&name), &routing_key, &properties, body.into())?;
 
-    let published = rooms.queues.admit(request)?.route().await?.send().await?;
+    let published = handles.queues.admit(request)?.route().await?.send().await?;
     Ok(Json(json!({ "routed": matches!(published, PublishOutcome::Routed) })))
 }
 
@@ -124,13 +124,13 @@ impl From<NotConfirmed> for ApiError {
 
 /// Takes messages of a queue.
 pub async fn get(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     bytes: Bytes,
 ) -> Result<Json<Value>, ApiError> {
     let Wanted { count, ackmode, encoding, truncate } = read(&bytes)?;
-    let queue = rooms.queues.topology().queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+    let queue = handles.queues.topology().queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     let count = number(&count)?.ok_or_else(|| ApiError::bad_request("the field 'count' is required"))?.min(GET_MAX);
     let truncate = number(&truncate)?;
 
@@ -139,7 +139,7 @@ pub async fn get(
     let mut rows = Vec::new();
     let mut unpacker = Unpacker::default();
     while rows.len() < count && !unpacker.is_spent() {
-        let Some(got) = rooms.queues.delivery().queues().get(&queue).await.map_err(refused)? else { break };
+        let Some(got) = handles.queues.delivery().queues().get(&queue).await.map_err(refused)? else { break };
         let offset = got.delivered.offset;
         let verdict = if let Some(record) = unpacker.record(&got.delivered.record, offset) {
             let content = view::content(&record, &name);
@@ -165,12 +165,12 @@ pub async fn get(
 
 /// Drops the ready messages of a queue.
 pub async fn purge(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
 ) -> Result<StatusCode, ApiError> {
-    let queue = rooms.queues.topology().queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
-    rooms.queues.delivery().queues().purge(&queue).await.map_err(refused)?;
+    let queue = handles.queues.topology().queue_for(&caller, Read, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+    handles.queues.delivery().queues().purge(&queue).await.map_err(refused)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use node_cluster::NodeReport;
 use node_queues::RABBITMQ_VERSION;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::{ApiError, node_name};
@@ -37,17 +37,17 @@ const ERLANG_PARTS: [&str; 24] = [
     "stream_queue_replica_reader_procs",
 ];
 
-pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
-    Json(rooms.cluster.nodes().list_with_state().await.iter().map(|node| view(&rooms, node)).collect())
+pub async fn list(State(handles): State<NodeHandles>) -> Json<Value> {
+    Json(handles.cluster.nodes().list_with_state().await.iter().map(|node| view(&handles, node)).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    Ok(Json(view(&rooms, &find(&rooms, &name).await?)))
+pub async fn one(State(handles): State<NodeHandles>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+    Ok(Json(view(&handles, &find(&handles, &name).await?)))
 }
 
 /// All memory counts as `other_system`. Telegraf reports nothing of a node without this page.
-pub async fn memory(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    let resident = find(&rooms, &name).await?.state.and_then(|state| state.memory_bytes);
+pub async fn memory(State(handles): State<NodeHandles>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+    let resident = find(&handles, &name).await?.state.and_then(|state| state.memory_bytes);
     Ok(Json(json!({ "memory": resident.map(breakdown) })))
 }
 
@@ -60,8 +60,8 @@ fn breakdown(resident: u64) -> Value {
     parts
 }
 
-async fn find(rooms: &Rooms, name: &str) -> Result<NodeReport, ApiError> {
-    rooms
+async fn find(handles: &NodeHandles, name: &str) -> Result<NodeReport, ApiError> {
+    handles
         .cluster
         .nodes()
         .list_with_state()
@@ -71,10 +71,10 @@ async fn find(rooms: &Rooms, name: &str) -> Result<NodeReport, ApiError> {
         .ok_or_else(ApiError::not_found)
 }
 
-fn view(rooms: &Rooms, node: &NodeReport) -> Value {
+fn view(handles: &NodeHandles, node: &NodeReport) -> Value {
     let mut view = json!({
         "name": node_name(node.id), "type": "disc", "running": node.alive, "being_drained": node.duty != "serving",
-        "disk_free_alarm": rooms.disk_alarms().contains(&node.id), "mem_alarm": false,
+        "disk_free_alarm": handles.disk_alarms().contains(&node.id), "mem_alarm": false,
         "rates_mode": "basic", "rabbitmq_version": RABBITMQ_VERSION, "enabled_plugins": [], "applications": [], "partitions": [],
         // Not measured, but rabbitmqadmin v2 refuses a node without them.
         "run_queue": 0, "proc_total": 0, "processors": 0, "os_pid": "0",

@@ -7,7 +7,7 @@ use model::exchange::ExchangeKind;
 use node_base::config::ExtraListener;
 use node_cluster::access::Caller;
 use node_queues::RABBITMQ_VERSION;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::queues::Totals;
@@ -28,11 +28,11 @@ const FEATURE_FLAGS: [(&str, &str); 3] = [
 /// Some clients want a version of Erlang.
 const NO_ERLANG: &str = "none";
 
-pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let all_stats = rooms.queues.delivery().reports().all_queue_stats().await;
-    let mut connections = rooms.cluster.connections().list_amqp().await;
+pub async fn overview(State(handles): State<NodeHandles>, scope: Scope) -> Json<Value> {
+    let all_stats = handles.queues.delivery().reports().all_queue_stats().await;
+    let mut connections = handles.cluster.connections().list_amqp().await;
     connections.retain(|connection| scope.has(&connection.vhost));
-    let image = rooms.image();
+    let image = handles.image();
     let vhosts = || image.topology.vhosts.iter().filter(|(name, _)| scope.has(name)).map(|(_, vhost)| &**vhost);
     let totals = Totals::of(vhosts(), &all_stats);
     let mut queue_totals = json!({});
@@ -46,9 +46,9 @@ pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
         "rabbitmq_version": RABBITMQ_VERSION, "management_version": RABBITMQ_VERSION,
         "erlang_version": NO_ERLANG, "erlang_full_version": NO_ERLANG,
         "disable_stats": false, "enable_queue_totals": true, "rates_mode": "basic", "statistics_db_event_queue": 0,
-        "default_queue_type": "quorum", "churn_rates": churn(&rooms), "listeners": listeners(&rooms),
+        "default_queue_type": "quorum", "churn_rates": churn(&handles), "listeners": listeners(&handles),
         "cluster_tags": {}, "node_tags": {},
-        "cluster_name": rooms.cluster_id(), "node": node_name(rooms.node_id()),
+        "cluster_name": handles.cluster_id(), "node": node_name(handles.node_id()),
         "exchange_types": types.map(|name| json!({ "name": name, "enabled": true })).collect::<Value>(),
         "object_totals": {
             "queues": queues, "exchanges": exchanges, "connections": connections.len(), "channels": channels,
@@ -60,8 +60,8 @@ pub async fn overview(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
 
 /// Connections opened and closed since this node started.
 /// Figures that are not counted are 0, since clients require them.
-fn churn(rooms: &Rooms) -> Value {
-    let (created, open) = rooms.cluster.connections().amqp_counts();
+fn churn(handles: &NodeHandles) -> Value {
+    let (created, open) = handles.cluster.connections().amqp_counts();
     json!({
         "connection_created": created, "connection_closed": created - open, "channel_created": 0, "channel_closed": 0,
         "queue_declared": 0, "queue_created": 0, "queue_deleted": 0,
@@ -69,8 +69,8 @@ fn churn(rooms: &Rooms) -> Value {
 }
 
 /// Where nodes listen, as they tell one another.
-fn listeners(rooms: &Rooms) -> Vec<Value> {
-    let image = rooms.image();
+fn listeners(handles: &NodeHandles) -> Vec<Value> {
+    let image = handles.image();
     let rows = image.nodes.values().flat_map(|node| {
         node.listeners.iter().map(|(kind, endpoint)| {
             let protocol = match kind.as_str() {
@@ -86,8 +86,8 @@ fn listeners(rooms: &Rooms) -> Vec<Value> {
     rows.collect()
 }
 
-pub async fn cluster_name(State(rooms): State<Rooms>) -> Json<Value> {
-    Json(json!({ "name": rooms.cluster_id() }))
+pub async fn cluster_name(State(handles): State<NodeHandles>) -> Json<Value> {
+    Json(json!({ "name": handles.cluster_id() }))
 }
 
 pub async fn version() -> Json<&'static str> {
@@ -112,7 +112,7 @@ pub async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode,
 }
 
 /// The user that has logged in. One of `amqp.users` is shown as an administrator, since tools look for that tag.
-pub async fn whoami(State(rooms): State<Rooms>, Extension(caller): Extension<Caller>) -> Json<Value> {
-    let tags = rooms.access.user(&caller).map_or_else(|| json!(["administrator"]), |user| json!(user.tags));
+pub async fn whoami(State(handles): State<NodeHandles>, Extension(caller): Extension<Caller>) -> Json<Value> {
+    let tags = handles.access.user(&caller).map_or_else(|| json!(["administrator"]), |user| json!(user.tags));
     Json(json!({ "name": caller.principal.name(), "tags": tags }))
 }

@@ -9,7 +9,7 @@ use model::controller::security::{Grant, GrantPlace, SecurityChange};
 use model::controller::{Image, TopologyError};
 use node_cluster::NotSecured;
 use node_cluster::access::Caller;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -44,15 +44,15 @@ impl Which {
         image.security().rules.grants().iter().filter(|grant| is_meant(&grant.place)).cloned().collect()
     }
 
-    pub fn views(&self, rooms: &Rooms, of: Of) -> Vec<Value> {
-        self.select(&rooms.image(), of).iter().map(|grant| view(grant)).collect()
+    pub fn views(&self, handles: &NodeHandles, of: Of) -> Vec<Value> {
+        self.select(&handles.image(), of).iter().map(|grant| view(grant)).collect()
     }
 
     /// Like `views`, but a user or a virtual host that does not exist is a page that does not.
-    fn page(&self, rooms: &Rooms, of: Of) -> Result<Vec<Value>, ApiError> {
-        let has_user = self.user.as_ref().is_none_or(|user| rooms.access.principal(user).is_some());
-        let has_vhost = self.vhost.as_ref().is_none_or(|vhost| rooms.queues.topology().has_vhost(vhost));
-        if has_user && has_vhost { Ok(self.views(rooms, of)) } else { Err(ApiError::not_found()) }
+    fn page(&self, handles: &NodeHandles, of: Of) -> Result<Vec<Value>, ApiError> {
+        let has_user = self.user.as_ref().is_none_or(|user| handles.access.principal(user).is_some());
+        let has_vhost = self.vhost.as_ref().is_none_or(|vhost| handles.queues.topology().has_vhost(vhost));
+        if has_user && has_vhost { Ok(self.views(handles, of)) } else { Err(ApiError::not_found()) }
     }
 }
 
@@ -73,44 +73,50 @@ pub fn read(user: String, vhost: String, of: Of, fields: &mut Fields) -> Result<
     Ok(Grant { place, configure, write: fields.required("write")?, read: fields.required("read")? })
 }
 
-pub async fn list(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
-    which.page(&rooms, Of::Names).map(Json)
+pub async fn list(State(handles): State<NodeHandles>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
+    which.page(&handles, Of::Names).map(Json)
 }
 
-pub async fn list_topics(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
-    which.page(&rooms, Of::Topics).map(Json)
+pub async fn list_topics(
+    State(handles): State<NodeHandles>,
+    Path(which): Path<Which>,
+) -> Result<Json<Vec<Value>>, ApiError> {
+    which.page(&handles, Of::Topics).map(Json)
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Value>, ApiError> {
-    which.views(&rooms, Of::Names).pop().map(Json).ok_or_else(ApiError::not_found)
+pub async fn one(State(handles): State<NodeHandles>, Path(which): Path<Which>) -> Result<Json<Value>, ApiError> {
+    which.views(&handles, Of::Names).pop().map(Json).ok_or_else(ApiError::not_found)
 }
 
-pub async fn topics_of_one(State(rooms): State<Rooms>, Path(which): Path<Which>) -> Result<Json<Vec<Value>>, ApiError> {
-    Some(which.views(&rooms, Of::Topics)).filter(|views| !views.is_empty()).map(Json).ok_or_else(ApiError::not_found)
+pub async fn topics_of_one(
+    State(handles): State<NodeHandles>,
+    Path(which): Path<Which>,
+) -> Result<Json<Vec<Value>>, ApiError> {
+    Some(which.views(&handles, Of::Topics)).filter(|views| !views.is_empty()).map(Json).ok_or_else(ApiError::not_found)
 }
 
 pub async fn set(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path((vhost, user)): Path<(String, String)>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    put(&rooms, &caller, read(user, vhost, Of::Names, &mut Fields::of_body(&body)?)?).await
+    put(&handles, &caller, read(user, vhost, Of::Names, &mut Fields::of_body(&body)?)?).await
 }
 
 pub async fn set_topic(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path((vhost, user)): Path<(String, String)>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    put(&rooms, &caller, read(user, vhost, Of::Topics, &mut Fields::of_body(&body)?)?).await
+    put(&handles, &caller, read(user, vhost, Of::Topics, &mut Fields::of_body(&body)?)?).await
 }
 
-async fn put(rooms: &Rooms, caller: &Caller, grant: Grant) -> Result<StatusCode, ApiError> {
+async fn put(handles: &NodeHandles, caller: &Caller, grant: Grant) -> Result<StatusCode, ApiError> {
     let GrantPlace { user, vhost, exchange } = &grant.place;
-    let existed = rooms.image().security().rules.grant(user, vhost, exchange.as_deref()).is_some();
-    match rooms.cluster.security().secure_one(caller, SecurityChange::PutGrant(grant)).await {
+    let existed = handles.image().security().rules.grant(user, vhost, exchange.as_deref()).is_some();
+    match handles.cluster.security().secure_one(caller, SecurityChange::PutGrant(grant)).await {
         Ok(_lagging) => Ok(declared(existed)),
         // RabbitMQ answers 400 also for a user or a virtual host that does not exist.
         Err(NotSecured::Refused(refused)) => Err(ApiError::bad_request(refused.message)),
@@ -119,29 +125,29 @@ async fn put(rooms: &Rooms, caller: &Caller, grant: Grant) -> Result<StatusCode,
 }
 
 pub async fn delete(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(which): Path<Which>,
 ) -> Result<StatusCode, ApiError> {
-    remove(&rooms, &caller, &which, Of::Names).await
+    remove(&handles, &caller, &which, Of::Names).await
 }
 
 pub async fn delete_topics(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(which): Path<Which>,
 ) -> Result<StatusCode, ApiError> {
-    remove(&rooms, &caller, &which, Of::Topics).await
+    remove(&handles, &caller, &which, Of::Topics).await
 }
 
 /// Clients take a 404 for success, so only an image that the controller has confirmed may lack the grant.
-async fn remove(rooms: &Rooms, caller: &Caller, which: &Which, of: Of) -> Result<StatusCode, ApiError> {
+async fn remove(handles: &NodeHandles, caller: &Caller, which: &Which, of: Of) -> Result<StatusCode, ApiError> {
     let unconfirmed = || ApiError::unavailable("the controller is not responding".to_owned());
-    let grants = which.select(&*rooms.confirmed_image().await.ok_or_else(unconfirmed)?, of);
+    let grants = which.select(&*handles.confirmed_image().await.ok_or_else(unconfirmed)?, of);
     if grants.is_empty() {
         return Err(ApiError::not_found());
     }
     let changes = grants.iter().map(|grant| SecurityChange::RemoveGrant(grant.place.clone())).collect();
-    rooms.cluster.security().secure_all(caller, changes).await?;
+    handles.cluster.security().secure_all(caller, changes).await?;
     Ok(StatusCode::NO_CONTENT)
 }

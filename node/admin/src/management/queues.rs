@@ -10,66 +10,66 @@ use model::controller::topology::Vhost;
 use model::{GroupId, NodeId};
 use node_cluster::access::{Caller, Configure};
 use node_queues::{DeleteIf, NotDeleted, QueueCounts, QueueReport, QueueStats, QueueTraffic, Scalar};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, QUEUE_TYPE, with_undefined};
 use super::request::{Conditions, Named, Scope, declared};
 use super::{ApiError, channels, node_name};
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let queues = rooms.queues.reports().queues().await;
-    Json(queues.iter().filter(|queue| scope.has(&queue.vhost)).map(|queue| view(&rooms, queue)).collect())
+pub async fn list(State(handles): State<NodeHandles>, scope: Scope) -> Json<Value> {
+    let queues = handles.queues.reports().queues().await;
+    Json(queues.iter().filter(|queue| scope.has(&queue.vhost)).map(|queue| view(&handles, queue)).collect())
 }
 
 /// RabbitMQ's `queues/detailed` lists all queues. A virtual host of that name keeps its page.
-pub async fn detailed(rooms: State<Rooms>, mut scope: Scope) -> Json<Value> {
+pub async fn detailed(handles: State<NodeHandles>, mut scope: Scope) -> Json<Value> {
     scope.vhost = Some("detailed".to_owned()).filter(|name| scope.has(name));
-    list(rooms, scope).await
+    list(handles, scope).await
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
-    let queue = rooms.queues.topology().queue(&named.vhost, &named.name).ok_or_else(ApiError::not_found)?;
+pub async fn one(State(handles): State<NodeHandles>, Path(named): Path<Named>) -> Result<Json<Value>, ApiError> {
+    let queue = handles.queues.topology().queue(&named.vhost, &named.name).ok_or_else(ApiError::not_found)?;
     let (report, consumers) =
-        tokio::join!(rooms.queues.reports().queue(&queue), channels::consumers_of(&rooms, queue.partition_group));
-    let mut view = view(&rooms, &report);
+        tokio::join!(handles.queues.reports().queue(&queue), channels::consumers_of(&handles, queue.partition_group));
+    let mut view = view(&handles, &report);
     view["consumer_details"] = consumers;
     Ok(Json(view))
 }
 
 pub async fn declare(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    let existed = rooms.queues.topology().queue(&vhost, &name).is_some();
-    rooms.queues.reports().declare_queue_of(&caller, Fields::of_body(&body)?.queue(vhost, name)?).await?;
+    let existed = handles.queues.topology().queue(&vhost, &name).is_some();
+    handles.queues.reports().declare_queue_of(&caller, Fields::of_body(&body)?.queue(vhost, name)?).await?;
     Ok(declared(existed))
 }
 
 pub async fn delete(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(Named { vhost, name }): Path<Named>,
     Query(Conditions { if_unused, if_empty }): Query<Conditions>,
 ) -> Result<StatusCode, ApiError> {
     // Another node may just have made the queue.
-    if rooms.queues.topology().queue(&vhost, &name).is_none() && !Box::pin(rooms.check_image()).await {
+    if handles.queues.topology().queue(&vhost, &name).is_none() && !Box::pin(handles.check_image()).await {
         return Err(ApiError::unavailable("this node cannot reach the controller".to_owned()));
     }
 
     let queue =
-        rooms.queues.topology().queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
+        handles.queues.topology().queue_for(&caller, Configure, &vhost, &name)?.ok_or_else(ApiError::not_found)?;
     let deleted = if if_unused || if_empty {
-        rooms
+        handles
             .queues
             .deletion()
             .delete_queue_if(&caller, &queue, DeleteIf { unused: if_unused, empty: if_empty })
             .await
             .map(drop)
     } else {
-        rooms.queues.deletion().delete_for_client(&caller, &queue).await
+        handles.queues.deletion().delete_for_client(&caller, &queue).await
     };
     match deleted {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
@@ -79,12 +79,12 @@ pub async fn delete(
     }
 }
 
-fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
-    let image = rooms.image();
+fn view(handles: &NodeHandles, queue: &QueueReport) -> Value {
+    let image = handles.image();
     let partition = image.partition_of_group(GroupId(queue.group));
     let partition = partition.and_then(|(topic, index)| topic.partition(index));
     let members = partition.map(|partition| partition.nodes()).unwrap_or_default();
-    let online = members.iter().copied().filter(|node| rooms.is_alive(*node));
+    let online = members.iter().copied().filter(|node| handles.is_alive(*node));
     let online: Vec<String> = online.map(node_name).collect();
     let members: Vec<String> = members.into_iter().map(node_name).collect();
     let kind = match queue.arguments.get(QUEUE_TYPE) {
@@ -101,7 +101,7 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
     if let Some(policy) = &queue.policy {
         view["policy"] = policy.as_str().into();
     }
-    if let Some(limit) = delivery_limit(rooms, queue) {
+    if let Some(limit) = delivery_limit(handles, queue) {
         view["delivery_limit"] = limit;
     }
     if let Some(leader) = queue.leader {
@@ -118,9 +118,9 @@ fn view(rooms: &Rooms, queue: &QueueReport) -> Value {
 
 /// `None` unless the queue or its policy sets a limit: NServiceBus would create a policy for every queue that reports
 /// "unlimited".
-fn delivery_limit(rooms: &Rooms, queue: &QueueReport) -> Option<Value> {
-    let queue = rooms.queues.topology().queue(&queue.vhost, &queue.name)?;
-    let limit = rooms.queues.topology().rules(&queue).arguments.delivery_limit?;
+fn delivery_limit(handles: &NodeHandles, queue: &QueueReport) -> Option<Value> {
+    let queue = handles.queues.topology().queue(&queue.vhost, &queue.name)?;
+    let limit = handles.queues.topology().rules(&queue).arguments.delivery_limit?;
     Some(if limit < 0 { "unlimited".into() } else { limit.into() })
 }
 

@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use model::controller::security::{Operation, Resource};
 use node_base::config::text;
 use node_cluster::access::{self, Caller, Describe};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde::de::{DeserializeOwned, Error, Unexpected};
 use serde::{Deserialize, Deserializer};
 
@@ -42,33 +42,33 @@ impl Scope {
     }
 }
 
-impl FromRequestParts<Rooms> for Scope {
+impl FromRequestParts<NodeHandles> for Scope {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, rooms: &Rooms) -> Result<Self, ApiError> {
-        let path = Path::<InVhost>::from_request_parts(parts, rooms).await;
+    async fn from_request_parts(parts: &mut Parts, handles: &NodeHandles) -> Result<Self, ApiError> {
+        let path = Path::<InVhost>::from_request_parts(parts, handles).await;
         let Path(InVhost { vhost }) = path.map_err(|rejection| ApiError::bad_request(rejection.body_text()))?;
         let caller = parts.extensions.get::<Caller>().ok_or(access::AccessError::Unsure)?;
         let named = match &vhost {
-            Some(vhost) if !rooms.queues.topology().has_vhost(vhost) => return Err(ApiError::not_found()),
+            Some(vhost) if !handles.queues.topology().has_vhost(vhost) => return Err(ApiError::not_found()),
             Some(vhost) => vec![vhost.clone()],
-            None => rooms.queues.topology().vhosts(),
+            None => handles.queues.topology().vhosts(),
         };
-        let is_visible = |vhost: &String| rooms.access.may(caller, Operation::Describe, &Resource::vhost(vhost));
+        let is_visible = |vhost: &String| handles.access.may(caller, Operation::Describe, &Resource::vhost(vhost));
         Ok(Self { vhost, visible: named.into_iter().filter(is_visible).collect() })
     }
 }
 
 /// Stands before every page: a path leads only into a virtual host that the caller may see, whether it exists or not.
 pub async fn within_vhost(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(InVhost { vhost }): Path<InVhost>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     if let Some(vhost) = &vhost {
-        rooms.access.authorize(&caller, Describe, Resource::vhost(vhost))?;
+        handles.access.authorize(&caller, Describe, Resource::vhost(vhost))?;
     }
     Ok(next.run(request).await)
 }

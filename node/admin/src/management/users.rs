@@ -12,7 +12,7 @@ use model::controller::security::{Algorithm, Password, Presence, SecurityChange,
 use model::controller::{self, TopologyError};
 use model::level::Level;
 use node_cluster::access::{Caller, passwords};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, invalid};
@@ -24,16 +24,16 @@ const SHA512: &str = "rabbit_password_hashing_sha512";
 /// Stands for a hash, by which tools tell that a user has a password. Sent back, it keeps that password.
 const HIDDEN: &str = "(hidden)";
 
-pub async fn list(State(rooms): State<Rooms>) -> Json<Value> {
-    Json(rooms.image().security().users.iter().map(|(name, user)| view(&rooms, name, user)).collect())
+pub async fn list(State(handles): State<NodeHandles>) -> Json<Value> {
+    Json(handles.image().security().users.iter().map(|(name, user)| view(&handles, name, user)).collect())
 }
 
-pub fn definitions(rooms: &Rooms) -> Value {
-    rooms.image().security().users.iter().map(|(name, user)| definition(rooms, name, user)).collect()
+pub fn definitions(handles: &NodeHandles) -> Value {
+    handles.image().security().users.iter().map(|(name, user)| definition(handles, name, user)).collect()
 }
 
-pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
-    let security = rooms.image().security().clone();
+pub async fn without_permissions(State(handles): State<NodeHandles>) -> Json<Value> {
+    let security = handles.image().security().clone();
     let grants = security.rules.grants().iter().filter(|grant| grant.place.exchange.is_none());
     let granted: BTreeSet<&String> = grants.map(|grant| &grant.place.user).collect();
     Json(
@@ -41,50 +41,50 @@ pub async fn without_permissions(State(rooms): State<Rooms>) -> Json<Value> {
             .users
             .iter()
             .filter(|(name, _)| !granted.contains(name))
-            .map(|(name, user)| view(&rooms, name, user))
+            .map(|(name, user)| view(&handles, name, user))
             .collect(),
     )
 }
 
-pub async fn one(State(rooms): State<Rooms>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
-    let image = rooms.image();
-    image.security().users.get(&name).map(|user| Json(view(&rooms, &name, user))).ok_or_else(ApiError::not_found)
+pub async fn one(State(handles): State<NodeHandles>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+    let image = handles.image();
+    image.security().users.get(&name).map(|user| Json(view(&handles, &name, user))).ok_or_else(ApiError::not_found)
 }
 
-fn view(rooms: &Rooms, name: &str, user: &User) -> Value {
-    let mut view = definition(rooms, name, user);
+fn view(handles: &NodeHandles, name: &str, user: &User) -> Value {
+    let mut view = definition(handles, name, user);
     view["password_hash"] = if user.password == Password::default() { "" } else { HIDDEN }.into();
     view
 }
 
-fn definition(rooms: &Rooms, name: &str, user: &User) -> Value {
-    let limits = limits::of(rooms.image().quotas(), &QuotaEntity::of_user(name));
+fn definition(handles: &NodeHandles, name: &str, user: &User) -> Value {
+    let limits = limits::of(handles.image().quotas(), &QuotaEntity::of_user(name));
     json!({ "name": name, "tags": user.tags, "hashing_algorithm": SHA256, "limits": limits })
 }
 
 pub async fn set(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    let existed = rooms.access.principal(&name).is_some();
+    let existed = handles.access.principal(&name).is_some();
     let mut fields = Fields::of_body(&body)?;
-    let limits = wanted_limits(&rooms, &name, fields.take("limits")).await?;
+    let limits = wanted_limits(&handles, &name, fields.take("limits")).await?;
     let change = Wanted::read(name, &mut fields)?.change().await?;
-    rooms.cluster.security().secure_one(&caller, change).await?;
+    handles.cluster.security().secure_one(&caller, change).await?;
     if let Some(limits) = limits {
-        rooms.cluster.settings().change_quota(&caller, limits).await?;
+        handles.cluster.settings().change_quota(&caller, limits).await?;
     }
     Ok(declared(existed))
 }
 
 /// Below storage level 5 a request makes its user as in 0.2.0, whatever its limits say.
-async fn wanted_limits(rooms: &Rooms, user: &str, table: Value) -> Result<Option<QuotaChange>, TopologyError> {
+async fn wanted_limits(handles: &NodeHandles, user: &str, table: Value) -> Result<Option<QuotaChange>, TopologyError> {
     if limits::are_none(&table) {
         return Ok(None);
     }
-    if let Err(why) = rooms.cluster.metadata().require(Level::V5).await {
+    if let Err(why) = handles.cluster.metadata().require(Level::V5).await {
         tracing::warn!(user, %why, "skipped the limits of a user");
         return Ok(None);
     }
@@ -92,11 +92,11 @@ async fn wanted_limits(rooms: &Rooms, user: &str, table: Value) -> Result<Option
 }
 
 pub async fn delete(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.cluster.security().secure_one(&caller, SecurityChange::RemoveUser(name)).await?;
+    handles.cluster.security().secure_one(&caller, SecurityChange::RemoveUser(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

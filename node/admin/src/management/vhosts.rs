@@ -10,7 +10,7 @@ use model::GroupId;
 use model::controller::topology::Vhost;
 use node_cluster::access::Caller;
 use node_queues::QueueStats;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use serde_json::{Value, json};
 
 use super::fields::{Fields, UNDEFINED};
@@ -18,43 +18,47 @@ use super::queues::Totals;
 use super::request::{Scope, declared};
 use super::{ApiError, node_name};
 
-pub async fn list(State(rooms): State<Rooms>, scope: Scope) -> Json<Value> {
-    let all_stats = rooms.queues.delivery().reports().all_queue_stats().await;
-    let image = rooms.image();
+pub async fn list(State(handles): State<NodeHandles>, scope: Scope) -> Json<Value> {
+    let all_stats = handles.queues.delivery().reports().all_queue_stats().await;
+    let image = handles.image();
     let visible = image.topology.vhosts.iter().filter(|(name, _)| scope.has(name));
-    Json(visible.map(|(name, vhost)| view(&rooms, name, vhost, &all_stats)).collect())
+    Json(visible.map(|(name, vhost)| view(&handles, name, vhost, &all_stats)).collect())
 }
 
-pub async fn one(State(rooms): State<Rooms>, scope: Scope, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+pub async fn one(
+    State(handles): State<NodeHandles>,
+    scope: Scope,
+    Path(name): Path<String>,
+) -> Result<Json<Value>, ApiError> {
     let vhost =
-        rooms.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(ApiError::not_found)?;
-    Ok(Json(view(&rooms, &name, &vhost, &rooms.queues.delivery().reports().all_queue_stats().await)))
+        handles.image().topology.vhost(&name).filter(|_| scope.has(&name)).cloned().ok_or_else(ApiError::not_found)?;
+    Ok(Json(view(&handles, &name, &vhost, &handles.queues.delivery().reports().all_queue_stats().await)))
 }
 
 pub async fn declare(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, ApiError> {
-    let existed = rooms.queues.topology().has_vhost(&name);
+    let existed = handles.queues.topology().has_vhost(&name);
     match Fields::of_body(&body)?.vhost_metadata()? {
-        Some(metadata) => rooms.queues.topology().describe_vhost(&caller, &name, metadata).await?,
-        None => rooms.queues.topology().add_vhost(&caller, &name).await?,
+        Some(metadata) => handles.queues.topology().describe_vhost(&caller, &name, metadata).await?,
+        None => handles.queues.topology().add_vhost(&caller, &name).await?,
     }
     Ok(declared(existed))
 }
 
 pub async fn delete(
-    State(rooms): State<Rooms>,
+    State(handles): State<NodeHandles>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    rooms.queues.topology().drop_vhost(&caller, &name).await?;
+    handles.queues.topology().drop_vhost(&caller, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn view(rooms: &Rooms, name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
+fn view(handles: &NodeHandles, name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, QueueStats>) -> Value {
     let totals = Totals::of([vhost], all_stats);
     let metadata = &vhost.metadata;
     let mut view = json!({
@@ -65,8 +69,8 @@ fn view(rooms: &Rooms, name: &str, vhost: &Vhost, all_stats: &BTreeMap<GroupId, 
     totals.add_messages(&mut view);
 
     // A virtual host runs wherever a node does.
-    for node in rooms.image().nodes.keys() {
-        view["cluster_state"][node_name(*node)] = if rooms.is_alive(*node) { "running" } else { "nodedown" }.into();
+    for node in handles.image().nodes.keys() {
+        view["cluster_state"][node_name(*node)] = if handles.is_alive(*node) { "running" } else { "nodedown" }.into();
     }
     view
 }

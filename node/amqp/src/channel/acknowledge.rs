@@ -13,7 +13,7 @@ use node_queues::{MessagesLost, Subscription};
 use wire::amqp::method::basic;
 
 use super::{Channel, Mode};
-use crate::Rooms;
+use crate::AmqpHandles;
 use crate::failure::{Result, failure};
 
 /// Requeues without counting a failure.
@@ -127,11 +127,11 @@ impl Unacked {
 
 /// Requeues the deliveries of an ended channel. They count as failures if the queue has a delivery limit, so that a
 /// message that crashes its consumers ends. They are delayed only if the queue's retry type says so.
-pub(super) fn lose(rooms: &Rooms, held: &[Held]) {
+pub(super) fn lose(handles: &AmqpHandles, held: &[Held]) {
     let mut by_queue = BTreeMap::new();
     for one in held {
         let queue = one.subscription.queue();
-        let rules = by_queue.entry(queue.topic).or_insert_with(|| rooms.queues.topology().rules(queue));
+        let rules = by_queue.entry(queue.topic).or_insert_with(|| handles.queues.topology().rules(queue));
         let counted = rules.arguments.failures_max() > 0 && !planted::is(Bug::LossUncounted);
         let delay_ms = rules.typed_retry.map_or(0, |retry| retry.delay_ms(Requeue::Failed, one.failures));
         if counted || delay_ms > 0 {
@@ -164,7 +164,7 @@ impl Channel {
     fn refuse(&mut self, taken: Vec<(u64, Held)>, requeue: Option<Requeue>) {
         let Some(requeue) = requeue else { return self.settle(taken, REJECTED) };
         for (tag, held) in taken {
-            let retry = self.session.rooms().queues.topology().rules(held.subscription.queue()).typed_retry;
+            let retry = self.session.handles().queues.topology().rules(held.subscription.queue()).typed_retry;
             let delay_ms = retry.map(|retry| retry.delay_ms(requeue, held.failures));
             self.settle(vec![(tag, held)], Verdict::Release { counted: true, delay_ms });
         }

@@ -100,7 +100,7 @@ impl Channel {
         };
         let ConsumerSpec { priority, exclusive, max_rate, .. } = spec;
         let (events, inbox) = mpsc::channel(EVENTS);
-        let queues = &self.session.rooms().queues;
+        let queues = &self.session.handles().queues;
         queues.topology().warn_unless_stream(&queue);
         if consume.arguments.get(streams::OFFSET).is_some() {
             queues.topology().warn_of_offset(&queue);
@@ -131,7 +131,7 @@ impl Channel {
         let queue = self.named(Read, &get.queue)?;
         self.all_arrived().await;
         loop {
-            let got = self.session.rooms().queues.delivery().queues().get(&queue).await;
+            let got = self.session.handles().queues.delivery().queues().get(&queue).await;
             let got = got.map_err(|error: ConsumeError| unanswered(&queue, error))?;
             let Some(GetResult { delivered, remaining, subscription }) = got else {
                 self.put(basic::GetEmpty {});
@@ -142,7 +142,7 @@ impl Channel {
                 self.watch(&subscription);
                 return Ok(());
             }
-            let traced = traced(self.session.rooms(), &queue, &delivered);
+            let traced = traced(self.session.handles(), &queue, &delivered);
             let Delivered { offset, failures, .. } = delivered;
             let position = self.session.output.buffer.position();
             let held = Held { subscription: Arc::new(subscription), offset, failures, position, traced, _slot: None };

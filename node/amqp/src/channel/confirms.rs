@@ -111,7 +111,7 @@ impl Channel {
         if !in_flight.is_empty()
             && let Ok(room) = self.session.shared.orphans.clone().try_acquire_many_owned(budget_bytes)
         {
-            self.session.rooms().queues.delivery().queues().finish_publishes(in_flight.count().map(|_| drop(room)));
+            self.session.handles().queues.delivery().queues().finish_publishes(in_flight.count().map(|_| drop(room)));
         }
     }
 

@@ -20,7 +20,7 @@ use wire::amqp::method::basic;
 
 use super::acknowledge::{GIVEN_BACK, Held};
 use super::{Channel, streams};
-use crate::Rooms;
+use crate::AmqpHandles;
 use crate::failure::Result;
 use crate::output::{self, Output};
 use crate::session::Session;
@@ -164,7 +164,7 @@ impl Channel {
     /// Waits until an auto-delete queue has gone with its last consumer: a client that declares the name again must get
     /// a new queue.
     pub(super) async fn cancel_for_client(&mut self, tag: &ShortStr) {
-        let queues = self.session.rooms().queues.clone();
+        let queues = self.session.handles().queues.clone();
         let Some(queue) = self.consumers.by_tag.get(tag).map(|consumer| consumer.queue.clone()) else {
             return self.cancel(tag);
         };
@@ -219,7 +219,7 @@ impl Channel {
 
     fn deliver(&mut self, consumer_tag: ShortStr, message: Delivered) {
         let Some(consumer) = self.consumers.by_tag.get_mut(&consumer_tag) else { return };
-        let traced = traced(self.session.rooms(), &consumer.queue, &message);
+        let traced = traced(self.session.handles(), &consumer.queue, &message);
         let Delivered { offset, failures, .. } = message;
         let slot = self.unacked.slot.clone();
         let position = self.session.output.buffer.position();
@@ -245,11 +245,11 @@ impl Channel {
 }
 
 /// Logs the delivery if it is traced.
-pub(super) fn traced(rooms: &Rooms, queue: &Queue, message: &Delivered) -> Option<Box<Traced>> {
+pub(super) fn traced(handles: &AmqpHandles, queue: &Queue, message: &Delivered) -> Option<Box<Traced>> {
     let content = || Content::from_batch(&message.record, message.offset, &queue.name);
-    let traced = rooms.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;
+    let traced = handles.traced(queue, || content().map(|content| content.properties.read()).unwrap_or_default())?;
     let result = if message.redelivered { "delivered again" } else { "delivered" };
-    let age_ms = age_ms(&message.record, rooms.clock().wall_ms());
+    let age_ms = age_ms(&message.record, handles.clock().wall_ms());
     traced.log_after(TracedOperation { op: "deliver", offset: Some(message.offset), result }, age_ms);
     Some(Box::new(traced))
 }
@@ -277,8 +277,8 @@ pub(super) fn readable(message: &Delivered, queue: &Queue, session: &Session) ->
 /// Whether a queue tells its consumers how often a message has failed. RabbitMQ does that only in quorum queues, and
 /// some clients of classic queues reject the header.
 fn shows_delivery_count(session: &Session, queue: &Queue) -> bool {
-    let rooms = session.rooms();
-    let Rules { arguments, typed_retry, .. } = rooms.queues.topology().rules(queue);
+    let handles = session.handles();
+    let Rules { arguments, typed_retry, .. } = handles.queues.topology().rules(queue);
     let has_retry_delay = arguments.retry.is_some() || typed_retry.is_some();
     let has_delivery_limit = arguments.delivery_limit.is_some_and(|limit| limit >= 0);
 
@@ -287,5 +287,6 @@ fn shows_delivery_count(session: &Session, queue: &Queue) -> bool {
         || has_delivery_limit
         || has_retry_delay
         || queue.spec.ordered_by().is_some()
-        || rooms.queues.image().configs().broker_value(CLASSIC_DELIVERY_COUNT, Some(rooms.queues.node_id())) == "true"
+        || handles.queues.image().configs().broker_value(CLASSIC_DELIVERY_COUNT, Some(handles.queues.node_id()))
+            == "true"
 }

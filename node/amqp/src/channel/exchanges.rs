@@ -23,7 +23,7 @@ impl Channel {
                 let binding =
                     self.exchange_binding(&bind.source, &bind.destination, &bind.routing_key, &bind.arguments)?;
                 self.session
-                    .rooms()
+                    .handles()
                     .queues
                     .topology()
                     .bind(&self.session.caller, &self.session.vhost, binding)
@@ -36,7 +36,7 @@ impl Channel {
                 let binding =
                     self.exchange_binding(&unbind.source, &unbind.destination, &unbind.routing_key, &unbind.arguments)?;
                 self.session
-                    .rooms()
+                    .handles()
                     .queues
                     .topology()
                     .unbind(&self.session.caller, &self.session.vhost, binding)
@@ -51,12 +51,12 @@ impl Channel {
 
     async fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<()> {
         let name = &self.exchange_name(&declare.exchange)?;
-        let rooms = self.session.rooms();
+        let handles = self.session.handles();
         let vhost = &self.session.vhost;
         if declare.passive {
             self.session.authorize(Describe, Resource::exchange(vhost, name))?;
             reject_default_exchange(name)?;
-            if rooms.queues.topology().exchange(vhost, name).is_none() {
+            if handles.queues.topology().exchange(vhost, name).is_none() {
                 return Err(failure!(NotFound, "no exchange '{name}' in vhost '{vhost}'"));
             }
         } else {
@@ -66,7 +66,12 @@ impl Channel {
             let auto_delete = declare.auto_delete;
             let internal = declare.internal;
             let spec = ExchangeSpec { durable, auto_delete, internal, ..spec };
-            rooms.queues.topology().declare_exchange(&self.session.caller, vhost, name, spec).await.map_err(refused)?;
+            handles
+                .queues
+                .topology()
+                .declare_exchange(&self.session.caller, vhost, name, spec)
+                .await
+                .map_err(refused)?;
         }
         self.answer(exchange::DeclareOk {}, declare.no_wait);
         Ok(())
@@ -77,7 +82,7 @@ impl Channel {
         let name = &self.exchange_name(&delete.exchange)?;
         let Session { caller, vhost, .. } = &*self.session;
         let deleted =
-            self.session.rooms().queues.topology().delete_exchange(caller, vhost, name, delete.if_unused).await;
+            self.session.handles().queues.topology().delete_exchange(caller, vhost, name, delete.if_unused).await;
         let deleted = deleted.inspect(|()| self.session.note_deletion(Resource::exchange(vhost, name)));
         deleted.or_else(super::fine_if_gone).map_err(refused)?;
         self.answer(exchange::DeleteOk {}, delete.no_wait);
@@ -104,7 +109,7 @@ impl Channel {
     /// The name without line breaks, unless an exchange is stored with them.
     pub(super) fn exchange_name(&self, name: &ShortStr) -> Result<String> {
         let name = text(name)?;
-        let exists = self.session.rooms().queues.topology().exchange(&self.session.vhost, name).is_some();
+        let exists = self.session.handles().queues.topology().exchange(&self.session.vhost, name).is_some();
         Ok(if exists { name.to_owned() } else { without_breaks(name).into_owned() })
     }
 }

@@ -76,13 +76,13 @@ impl Channel {
             unconfirmed: !matches!(self.mode, Mode::Confirming),
             allows_duplicate: matches!(self.mode, Mode::Plain),
         };
-        let publication = self.session.rooms().queues.admit(request)?;
+        let publication = self.session.handles().queues.admit(request)?;
         let number = matches!(self.mode, Mode::Confirming).then(|| self.confirms.number());
         let terms = Terms { number, bytes: publication.bytes(), mandatory, held: content.held };
         let publishing = Publishing { publication, terms };
 
         let Mode::Transacting(transaction) = &mut self.mode else { return Ok(Some(publishing)) };
-        transaction.publish(publishing, self.session.rooms().config()).map(|()| None)
+        transaction.publish(publishing, self.session.handles().config()).map(|()| None)
     }
 
     /// Sends none unless all can be routed, are allowed, and are within their disk quotas.

@@ -24,7 +24,7 @@ impl Channel {
             Method::Delete(delete) => self.delete_queue(&delete).await,
             Method::Purge(purge) => {
                 let queue = self.named(Read, &purge.queue)?;
-                let purged = self.session.rooms().queues.delivery().queues().purge(&queue).await;
+                let purged = self.session.handles().queues.delivery().queues().purge(&queue).await;
                 let message_count = purged.map_err(|error| unanswered(&queue, error))?;
                 self.answer(queue::PurgeOk { message_count: clamp(message_count) }, purge.no_wait);
                 Ok(())
@@ -33,7 +33,7 @@ impl Channel {
                 self.named(Write, &bind.queue)?;
                 let binding = self.queue_binding(&bind.queue, &bind.exchange, &bind.routing_key, &bind.arguments)?;
                 self.session
-                    .rooms()
+                    .handles()
                     .queues
                     .topology()
                     .bind(&self.session.caller, &self.session.vhost, binding)
@@ -46,7 +46,7 @@ impl Channel {
                 let binding =
                     self.queue_binding(&unbind.queue, &unbind.exchange, &unbind.routing_key, &unbind.arguments)?;
                 self.session
-                    .rooms()
+                    .handles()
                     .queues
                     .topology()
                     .unbind(&self.session.caller, &self.session.vhost, binding)
@@ -63,15 +63,15 @@ impl Channel {
         if replies::is_meant(&declare.queue) {
             return self.declare_replies(declare).await;
         }
-        let rooms = self.session.rooms().clone();
+        let handles = self.session.handles().clone();
         let vhost = self.session.vhost.clone();
         let DeclaredQueue { queue, counts } = if declare.passive {
             let queue = self.named(Describe, &declare.queue)?.into_inner();
             // The count restarts the timer of `x-expires`, so a declaration with no-wait may need it too.
-            let counts = if declare.no_wait && !rooms.queues.topology().is_deleted_when_unused(&queue) {
+            let counts = if declare.no_wait && !handles.queues.topology().is_deleted_when_unused(&queue) {
                 Ok(QueueCounts::default())
             } else {
-                rooms.queues.delivery().queues().counts(&queue).await
+                handles.queues.delivery().queues().counts(&queue).await
             };
             DeclaredQueue { queue, counts }
         } else {
@@ -82,14 +82,14 @@ impl Channel {
             let auto_delete = declare.auto_delete;
             let spec = QueueSpec { durable, exclusive, auto_delete, ..parsed };
             if let Some(queue) =
-                rooms.queues.topology().queue(&vhost, name).filter(|queue| queue.spec.exclusive != exclusive)
+                handles.queues.topology().queue(&vhost, name).filter(|queue| queue.spec.exclusive != exclusive)
             {
                 self.session.authorize(Configure, Resource::queue(&vhost, name))?;
                 return Err(locked(&queue));
             }
             let wants_stream = spec.arguments.queue_type.as_deref() == Some("stream");
             let declaring =
-                rooms.queues.topology().declare_and_count(&self.session.caller, &vhost, name, spec, !declare.no_wait);
+                handles.queues.topology().declare_and_count(&self.session.caller, &vhost, name, spec, !declare.no_wait);
             let declared = declaring.await.map_err(refused)?;
             // Publishers declare too, so only a later basic.consume can be refused.
             if declared.queue.is_stream() && !wants_stream {
@@ -115,12 +115,12 @@ impl Channel {
         let mut message_count = 0;
         let name = self.name_or_last(&delete.queue)?.into_owned();
         // Another node may just have declared the queue.
-        if self.find(Configure, &name)?.is_none() && !Box::pin(self.session.rooms().queues.check_image()).await {
+        if self.find(Configure, &name)?.is_none() && !Box::pin(self.session.handles().queues.check_image()).await {
             return Err(failure!(InternalError, "cannot delete queue '{name}': this node cannot reach the controller"));
         }
         if let Some(queue) = self.find(Configure, &name)? {
             let conditions = DeleteIf { unused: delete.if_unused, empty: delete.if_empty };
-            let queues = &self.session.rooms().queues;
+            let queues = &self.session.handles().queues;
             message_count = match queues.deletion().delete_queue_if(&self.session.caller, &queue, conditions).await {
                 Ok(ready) => ready,
                 Err(NotDeleted::Uncounted(ConsumeError::NotFound)) => 0,
@@ -156,7 +156,7 @@ impl Channel {
 
     fn find<A: Action>(&self, action: A, name: &str) -> Result<Option<Permit<A, Arc<Queue>>>> {
         let Session { caller, vhost, owner, .. } = &*self.session;
-        match self.session.rooms().queues.topology().queue_for(caller, action, vhost, name)? {
+        match self.session.handles().queues.topology().queue_for(caller, action, vhost, name)? {
             Some(queue) if queue.spec.exclusive.is_some_and(|other| other != *owner) => Err(locked(&queue)),
             found => Ok(found),
         }

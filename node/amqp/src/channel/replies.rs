@@ -41,7 +41,7 @@ impl Channel {
             return Err(failure!(PreconditionFailed, "reply consumer already set"));
         }
         self.answer(basic::ConsumeOk { consumer_tag: tag.clone() }, no_wait);
-        self.replies = Some(Replies { tag, mailbox: self.session.rooms().queues.open_mailbox() });
+        self.replies = Some(Replies { tag, mailbox: self.session.handles().queues.open_mailbox() });
         Ok(())
     }
 
@@ -49,7 +49,7 @@ impl Channel {
     pub(super) async fn declare_replies(&mut self, declare: &queue::Declare) -> Result<()> {
         let name = declare.queue.clone();
         let is_there = match ReplyAddress::in_routing_key(&name) {
-            Some(address) => self.session.rooms().queues.reply(address, None).await == ReplyOutcome::Taken,
+            Some(address) => self.session.handles().queues.reply(address, None).await == ReplyOutcome::Taken,
             None => *name == *PSEUDO_QUEUE.as_bytes(),
         };
         if !is_there {

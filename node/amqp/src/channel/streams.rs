@@ -20,7 +20,7 @@ impl Channel {
         credit: u32,
     ) -> Result<StreamSubscriptionSpec> {
         if arguments.get(OFFSET).is_none() && self.session.takes_for_queue(stream) {
-            let checked = self.session.rooms().image().check_kind(stream, LogOperation::AmqpConsumeAsQueue);
+            let checked = self.session.handles().image().check_kind(stream, LogOperation::AmqpConsumeAsQueue);
             checked.map_err(|refusal| failure!(PreconditionFailed, "{refusal}"))?;
         }
 
@@ -39,7 +39,7 @@ impl Channel {
         }
 
         let start = match arguments.get(OFFSET) {
-            Some(value) => start(&argument(&value), self.session.rooms().clock().wall_ms())?,
+            Some(value) => start(&argument(&value), self.session.handles().clock().wall_ms())?,
             None => SubscriptionStart::End,
         };
         Ok(StreamSubscriptionSpec { credit, start, filter: filter(arguments)? })

@@ -64,7 +64,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
     if request.is_confirmed() {
         return Ok(begun(cluster.rebalance(leaders_only).await?));
     }
-    let plan = request.rooms.cluster.planner().plan_rebalance(leaders_only).await;
+    let plan = request.handles.cluster.planner().plan_rebalance(leaders_only).await;
     let loads = html! {
         @for (node, after) in &plan.after {
             @let before = plan.before.get(node).copied().unwrap_or_default();
@@ -94,7 +94,7 @@ async fn drain(request: &Request) -> Result<Step> {
     if request.is_confirmed() {
         return Ok(begun(cluster.drain(id, false).await?.operation));
     }
-    request.rooms.cluster.operations().plan_drain(id, false).await?;
+    request.handles.cluster.operations().plan_drain(id, false).await?;
     let leads = counted(leads as u64, "partition leader");
     Ok(Step::Plan(paragraph(format!(
         "Node {id} transfers {leads} to other nodes and keeps its data. You can then stop the node."
@@ -114,7 +114,7 @@ async fn undrain(request: &Request) -> Result<Step> {
 
 async fn steer(request: &Request, to: OperationState, effect: &str) -> Result<Step> {
     let cluster = request.operating()?;
-    let id = request.number::<u64>("operation")?.filter(|id| request.rooms.image().operations.contains_key(id));
+    let id = request.number::<u64>("operation")?.filter(|id| request.handles.image().operations.contains_key(id));
     let id = id.ok_or_else(|| Failure::missing("operation", request.text("operation")))?;
     let message = format!("Operation {id} {effect}.");
     if !request.is_confirmed() {

@@ -68,7 +68,7 @@ async fn configure(request: &Request, resource: ConfigResource, offers: &[Offer]
     }
 
     let changes = request
-        .rooms
+        .handles
         .cluster
         .settings()
         .change_configs(&request.caller, resource, set, unset, !request.is_confirmed())

@@ -42,7 +42,7 @@ fn page_of_cursor(request: &Request) -> String {
 async fn redrive(request: &Request) -> Result<Step> {
     let limit = request.number("count")?.unwrap_or(u64::MAX);
     let redriven = request
-        .rooms
+        .handles
         .queues
         .delivery()
         .administration()
@@ -65,7 +65,7 @@ async fn seek(request: &Request) -> Result<Step> {
     let cursor = request.cursor(Read)?;
     let to = request.position("position")?.in_cursor().map_err(Failure::invalid)?;
     let moved =
-        request.rooms.queues.delivery().administration().move_cursor(&cursor, to, !request.is_confirmed()).await?;
+        request.handles.queues.delivery().administration().move_cursor(&cursor, to, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Moved {} to offset {}.", cursor.name, moved.offset), page_of_cursor(request)));
     }
@@ -84,7 +84,8 @@ async fn seek(request: &Request) -> Result<Step> {
 async fn delete(request: &Request) -> Result<Step> {
     let cursor = request.cursor(Delete)?;
     let noun = EntryForm::of(cursor.stream.queue().kind()).map_or("cursor", EntryForm::cursor_noun);
-    let was = request.rooms.queues.delivery().administration().remove_cursor(&cursor, !request.is_confirmed()).await?;
+    let was =
+        request.handles.queues.delivery().administration().remove_cursor(&cursor, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Deleted {noun} {} of {}.", was.name, was.stream), url("consumers", &[])));
     }

@@ -44,7 +44,7 @@ async fn reset(request: &Request) -> Result<Step> {
     let position = request.position("position")?;
     let topic = if request.given("topic").is_some() { Some(request.topic()?) } else { None };
     let reset = Reset { group, topic: topic.as_deref(), partitions: &[], position, dry_run: !request.is_confirmed() };
-    let moves = request.rooms.shares.reset_group(&request.caller, reset).await?;
+    let moves = request.handles.shares.reset_group(&request.caller, reset).await?;
 
     let partitions = counted(moves.len() as u64, "partition");
     if request.is_confirmed() {
@@ -70,7 +70,7 @@ async fn reset(request: &Request) -> Result<Step> {
 async fn rebalance(request: &Request) -> Result<Step> {
     let id = request.group().await?.group;
     let members = request
-        .rooms
+        .handles
         .groups
         .rebalance_group(request.authorize(Read, GroupName(&id))?, !request.is_confirmed())
         .await?
@@ -88,7 +88,7 @@ async fn rebalance(request: &Request) -> Result<Step> {
 
 async fn delete(request: &Request) -> Result<Step> {
     let id = request.authorize(Delete, GroupName(request.text("group")))?;
-    let group = request.rooms.groups.delete_group(id, !request.is_confirmed()).await?;
+    let group = request.handles.groups.delete_group(id, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Deleted group {}.", group.group), url("groups", &[])));
     }

@@ -62,7 +62,7 @@ async fn produce(request: &Request) -> Result<Step> {
         return Err(Failure::invalid("a tombstone needs a key and an empty body"));
     }
 
-    let record = request.rooms.log.admit_record(&NewRecord {
+    let record = request.handles.log.admit_record(&NewRecord {
         topic: request.authorize(Write, topic.clone())?,
         writer: &request.caller,
         partition: request.number("partition")?,
@@ -105,7 +105,7 @@ async fn publish(request: &Request) -> Result<Step> {
         &properties,
         body,
     )?;
-    let routing = request.rooms.queues.admit(message)?.route().await?;
+    let routing = request.handles.queues.admit(message)?.route().await?;
 
     let Some(first) = routing.queues().next().cloned() else {
         return Err(Failure::refused(

@@ -59,7 +59,7 @@ async fn redrive(request: &Request) -> Result<Step> {
     let rate = request.number("rate")?.map_or(RATE_DEFAULT, NonZeroU32::get);
     let wanted = request.number("count")?.unwrap_or(u64::MAX);
     if !request.is_confirmed() {
-        let wanted = wanted.min(request.rooms.queues.delivery().queues().counts(&queue).await?.ready);
+        let wanted = wanted.min(request.handles.queues.delivery().queues().counts(&queue).await?.ready);
         let targets = match &to {
             Some(to) => html! { p { "All messages are sent to " (queue_link(to)) "." } },
             None => origins(request, &queue, wanted).await?,
@@ -81,7 +81,7 @@ async fn redrive(request: &Request) -> Result<Step> {
 
     let before = request.number("moved")?.unwrap_or(0_u64);
     let limit = wanted.saturating_sub(before).min(u64::from(rate) * ROUND_SECONDS);
-    let round = request.rooms.queues.redrive(&request.caller, &queue, to.as_ref(), limit, Some(rate)).await;
+    let round = request.handles.queues.redrive(&request.caller, &queue, to.as_ref(), limit, Some(rate)).await;
     let round = round.map_err(|error| {
         let Failure { status, message } = error.into();
         Failure::new(status, format!("stopped after {}: {message}", counted(before, "message")))
@@ -108,7 +108,7 @@ async fn redrive(request: &Request) -> Result<Step> {
 }
 
 async fn origins(request: &Request, queue: &Arc<Queue>, wanted: u64) -> Result<Markup> {
-    let origins = request.rooms.queues.inspection().origins(queue, wanted as usize).await?;
+    let origins = request.handles.queues.inspection().origins(queue, wanted as usize).await?;
     let seen: u64 = origins.values().sum();
     let rows = html! {
         @for (origin, messages) in &origins {
@@ -132,9 +132,9 @@ async fn seek(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
     let position = request.position("position")?.in_queue().map_err(Failure::invalid)?;
     if !request.is_confirmed() {
-        let log = request.rooms.queues.plan_seek(&queue, position).await?;
+        let log = request.handles.queues.plan_seek(&queue, position).await?;
         let skipped = if log.offset == log.end {
-            request.rooms.queues.delivery().queues().counts(&queue).await?.ready
+            request.handles.queues.delivery().queues().counts(&queue).await?.ready
         } else {
             0
         };
@@ -149,14 +149,14 @@ async fn seek(request: &Request) -> Result<Step> {
         }));
     }
 
-    let ready = request.rooms.queues.seek(&queue, position).await?.after.ready;
+    let ready = request.handles.queues.seek(&queue, position).await?.after.ready;
     Ok(Step::Done(format!("Moved the cursor: {} ready.", counted(ready, "message")), queue_url("queue", &queue)))
 }
 
 async fn purge(request: &Request) -> Result<Step> {
     let queue = request.authorize(Read, request.queue()?)?;
     require_cursor(&queue)?;
-    let queues = request.rooms.queues.delivery().queues();
+    let queues = request.handles.queues.delivery().queues();
     if !request.is_confirmed() {
         let counts = queues.counts(&queue).await?;
         let dropped = counted(counts.ready + counts.delayed, "message");

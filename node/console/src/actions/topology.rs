@@ -113,7 +113,7 @@ async fn create_topic(request: &Request) -> Result<Step> {
     }
     let configs = topic.configs.clone();
 
-    let topic = request.rooms.cluster.topics().create(&request.caller, topic, !request.is_confirmed()).await?;
+    let topic = request.handles.cluster.topics().create(&request.caller, topic, !request.is_confirmed()).await?;
     if topic.replication == 2 {
         notes.push(format!("A topic with two replicas is unavailable while either replica is down. {RAISE_REPLICAS}"));
     }
@@ -129,19 +129,19 @@ async fn delete_topic(request: &Request) -> Result<Step> {
     let topic = request.authorize(Delete, request.topic()?)?;
     if !request.is_confirmed() {
         let logs = topic.partitions.iter().map(|placed| placed.group).collect();
-        let states = request.rooms.log.states(logs, Whence::At(SeekTo::End)).await;
+        let states = request.handles.log.states(logs, Whence::At(SeekTo::End)).await;
         let offsets = states.values().map(|state| state.end.abs_diff(state.start)).sum();
         return Ok(Step::Warning(html! {
             p { "Deletes " (counted(topic.partitions.len() as u64, "partition")) " and all records permanently." }
             @if states.len() == topic.partitions.len() { p { "The topic has up to " (counted(offsets, "record")) "." } }
             @else { p { "A partition leader is not responding, so the number of records is unknown." } }
-            @if let Some(queue) = request.rooms.image().queue_of_topic(topic.id) {
+            @if let Some(queue) = request.handles.image().queue_of_topic(topic.id) {
                 @let kind = queue.kind().to_string();
                 p { "The " (kind) " " (queue_link(queue)) " is stored in this topic and will also be deleted." }
             }
         }));
     }
-    request.rooms.cluster.topics().delete(&request.caller, topic.id).await?;
+    request.handles.cluster.topics().delete(&request.caller, topic.id).await?;
     Ok(Step::Done(format!("Deleted topic {}.", topic.name), url("topics", &[])))
 }
 
@@ -154,20 +154,20 @@ async fn create_queue(request: &Request) -> Result<Step> {
         auto_delete: false,
         arguments: arguments(request, ArgumentsOf::Queue, |note| notes.push(note))?,
     };
-    may_change(request, request.rooms.queues.topology().preview_queue(&wanted)?)?;
+    may_change(request, request.handles.queues.topology().preview_queue(&wanted)?)?;
 
     let what = format!("the durable queue {} in virtual host “{}”", wanted.name, wanted.vhost);
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    let queue = request.rooms.queues.reports().declare_queue_of(&request.caller, wanted).await?;
+    let queue = request.handles.queues.reports().declare_queue_of(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Created {what}."), queue_url("queue", &queue)))
 }
 
 async fn delete_queue(request: &Request) -> Result<Step> {
     let queue = request.authorize(Configure, request.queue()?)?;
     if !request.is_confirmed() {
-        let stats = request.rooms.queues.delivery().reports().stats_with_all_consumers(&queue).await;
+        let stats = request.handles.queues.delivery().reports().stats_with_all_consumers(&queue).await;
         let counts = stats.map(|stats| stats.counts);
         return Ok(Step::Warning(html! {
             p { "Deletes the " (queue.kind().to_string()) " with its messages and bindings. This cannot be undone." }
@@ -177,8 +177,8 @@ async fn delete_queue(request: &Request) -> Result<Step> {
             } @else { p { "The leader is not responding, so the number of messages is unknown." } }
         }));
     }
-    request.rooms.access.throttle_of(&request.caller).mutate().await;
-    request.rooms.queues.topology().delete_this_queue(&queue).await?;
+    request.handles.access.throttle_of(&request.caller).mutate().await;
+    request.handles.queues.topology().delete_this_queue(&queue).await?;
     Ok(Step::Done(format!("Deleted {} {}.", queue.kind(), queue.name), url(section_of(queue.kind()), &[])))
 }
 
@@ -200,7 +200,7 @@ async fn create_exchange(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(creation(&what, &wanted.arguments, &notes));
     }
-    request.rooms.queues.topology().declare_exchange(&request.caller, request.vhost(), name, spec).await?;
+    request.handles.queues.topology().declare_exchange(&request.caller, request.vhost(), name, spec).await?;
     Ok(Step::Done(format!("Created {what}."), exchange_url(request, name)))
 }
 
@@ -208,7 +208,7 @@ async fn delete_exchange(request: &Request) -> Result<Step> {
     let name = request.text("exchange");
     request.authorize(Configure, Resource::exchange(request.vhost(), name))?;
     let exchange = request
-        .rooms
+        .handles
         .queues
         .topology()
         .exchange(request.vhost(), name)
@@ -219,7 +219,7 @@ async fn delete_exchange(request: &Request) -> Result<Step> {
             "Deletes the exchange and its {bindings}. No queues are deleted."
         ))));
     }
-    request.rooms.queues.topology().delete_exchange(&request.caller, request.vhost(), name, false).await?;
+    request.handles.queues.topology().delete_exchange(&request.caller, request.vhost(), name, false).await?;
     Ok(Step::Done(format!("Deleted exchange {name}."), url("exchanges", &[])))
 }
 
@@ -229,13 +229,13 @@ async fn bind(request: &Request) -> Result<Step> {
         let picture = bindings(request, request.vhost(), &[&binding], false);
         return Ok(Step::Plan(html! { p { "Adds this binding:" } (picture) }));
     }
-    request.rooms.queues.topology().bind(&request.caller, request.vhost(), binding).await?;
+    request.handles.queues.topology().bind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Added the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
 async fn unbind(request: &Request) -> Result<Step> {
     let typed = binding(request)?;
-    let source = request.rooms.queues.topology().exchange(request.vhost(), &typed.source);
+    let source = request.handles.queues.topology().exchange(request.vhost(), &typed.source);
     let source = source.ok_or_else(|| Failure::missing("exchange", &typed.source))?;
 
     let mut candidates =
@@ -253,7 +253,7 @@ async fn unbind(request: &Request) -> Result<Step> {
             html! { p { "Removes this binding:" } (bindings(request, request.vhost(), &[&binding], false)) },
         ));
     }
-    request.rooms.queues.topology().unbind(&request.caller, request.vhost(), binding).await?;
+    request.handles.queues.topology().unbind(&request.caller, request.vhost(), binding).await?;
     Ok(Step::Done("Removed the binding.".to_owned(), exchange_url(request, request.text("exchange"))))
 }
 
@@ -276,7 +276,7 @@ fn binding(request: &Request) -> Result<Binding> {
         arguments: arguments(request, ArgumentsOf::Binding, drop)?,
     });
     may_change(request, TopologyChange::Bind(binding.clone()))?;
-    request.rooms.image().streams().check_not_subject(request.vhost(), &binding)?;
+    request.handles.image().streams().check_not_subject(request.vhost(), &binding)?;
     Ok(binding)
 }
 

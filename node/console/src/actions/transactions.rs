@@ -15,7 +15,7 @@ pub(super) const ACTIONS: &[Action] = &[Action {
 
 async fn abort(request: &Request) -> Result<Step> {
     let id = request.required("transaction")?;
-    let transaction = request.rooms.groups.abort_transaction(&request.caller, id, !request.is_confirmed()).await?;
+    let transaction = request.handles.groups.abort_transaction(&request.caller, id, !request.is_confirmed()).await?;
     if request.is_confirmed() {
         return Ok(Step::Done(format!("Aborted the transaction of {id}."), url("transactions", &[])));
     }

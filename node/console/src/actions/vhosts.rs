@@ -68,14 +68,14 @@ async fn create_vhost(request: &Request) -> Result<Step> {
     if !request.is_confirmed() {
         return Ok(Step::Plan(paragraph(format!("Creates the virtual host “{name}” if it does not exist."))));
     }
-    request.rooms.queues.topology().add_vhost(&request.caller, name).await?;
+    request.handles.queues.topology().add_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("The virtual host “{name}” exists."), url("vhosts", &[])))
 }
 
 async fn delete_vhost(request: &Request) -> Result<Step> {
     request.operating()?;
     let name = request.required("vhost")?;
-    let found = request.rooms.image().topology.vhost(name).cloned();
+    let found = request.handles.image().topology.vhost(name).cloned();
     let vhost = found.ok_or_else(|| Failure::missing("virtual host", name))?;
     if !request.is_confirmed() {
         let [queues, streams, buckets] = counts_by_section(&vhost).map(|number| number as u64);
@@ -84,7 +84,7 @@ async fn delete_vhost(request: &Request) -> Result<Step> {
         let message = format!("Deletes {logs}, {exchanges}, all policies and all messages. This cannot be undone.");
         return Ok(Step::Warning(paragraph(message + " All connections to this virtual host will be closed.")));
     }
-    request.rooms.queues.topology().drop_vhost(&request.caller, name).await?;
+    request.handles.queues.topology().drop_vhost(&request.caller, name).await?;
     Ok(Step::Done(format!("Deleted the virtual host “{name}”."), url("vhosts", &[])))
 }
 
@@ -114,7 +114,7 @@ async fn set_policy(request: &Request) -> Result<Step> {
             p { "The policy takes effect immediately. A length limit or TTL can permanently delete messages." }
         }));
     }
-    request.rooms.queues.topology().set_policy(&request.caller, wanted).await?;
+    request.handles.queues.topology().set_policy(&request.caller, wanted).await?;
     Ok(Step::Done(format!("Set policy {name}."), url("policies", &[])))
 }
 
@@ -126,14 +126,14 @@ async fn delete_policy(request: &Request) -> Result<Step> {
             format!("Deletes the policy, which applies to {queues}. The next matching policy will apply instead.");
         return Ok(Step::Warning(paragraph(message)));
     }
-    request.rooms.queues.topology().drop_policy(&request.caller, request.vhost(), name).await?;
+    request.handles.queues.topology().drop_policy(&request.caller, request.vhost(), name).await?;
     Ok(Step::Done(format!("Deleted policy {name}."), url("policies", &[])))
 }
 
 fn policy(request: &Request, name: &str) -> Result<PolicyReport> {
     let is_it = |report: &PolicyReport| report.policy.vhost == request.vhost() && report.policy.name == name;
     request
-        .rooms
+        .handles
         .queues
         .topology()
         .policy_reports()

@@ -22,9 +22,9 @@ const DETAILS: [[&str; 3]; 4] = [
 ];
 
 pub async fn page(request: &Request) -> Result<Page> {
-    let missing = request.rooms.cluster.security().missing_rights().await;
-    let security = request.rooms.image().security().clone();
-    let switches = request.rooms.access.switches();
+    let missing = request.handles.cluster.security().missing_rights().await;
+    let security = request.handles.image().security().clone();
+    let switches = request.handles.access.switches();
     let (tone, mode, refusals) = match switches.authorization {
         Authorization::Open => {
             ("warn", "Authorization is disabled (mode: open). Permissions are not enforced.", "Unauthenticated clients")
@@ -125,7 +125,7 @@ fn decide(request: &Request, user: &str) -> Result<Decision> {
     let kind = Kind::named(request.text("kind")).ok_or_else(|| word("kind"))?;
     let address = request.given("host").map(str::parse).transpose().map_err(Failure::invalid)?;
     let resource = Resource::named(kind, request.text("name"), request.vhost(), request.given("key"));
-    Ok(request.rooms.cluster.security().decide(Asker { user, address }, operation, resource))
+    Ok(request.handles.cluster.security().decide(Asker { user, address }, operation, resource))
 }
 
 fn users(request: &Request, security: &Security) -> Markup {

@@ -60,7 +60,7 @@ pub async fn search(request: &Request) -> Result<Page> {
 /// The newest records, or those beside a place.
 async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<Markup> {
     let (towards, place) = turn(request).unwrap_or((BrowseDirection::Older, ""));
-    let page = request.rooms.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
+    let page = request.handles.log.browse(topic, request.number("partition")?, place, towards, ROWS).await?;
     let end = html! {
         span { (counted(page.records.len() as u64, "record")) (scope(request, topic)) ", newest first." }
         @if let Some(place) = &page.newer { (button(&request.with(&[("newer", place), ("older", "")]), "Newer")) }
@@ -84,7 +84,7 @@ async fn browse(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<M
 pub async fn entry_rows(request: &Request, entries: &Entries) -> Result<Markup> {
     let filter = request.given("filter");
     let query = EntryQuery { from: request.number("at")?, newest_first: true, limit: ROWS, filter };
-    let page = request.rooms.queues.inspection().entries(&entries.stream, query).await?;
+    let page = request.handles.queues.inspection().entries(&entries.stream, query).await?;
     let end = html! {
         span { @if page.entries.is_empty() { "No entries found on this page." } @else { "Newest first." } }
         @if query.from.is_some() { (button(&request.with(&[("at", "")]), "Newest")) }

@@ -14,7 +14,7 @@ use crate::text::{bytes, count, sentence, time};
 use crate::widgets::{badge, button, card, filter, leader, moves, narrowed, numbers, partition_link};
 
 pub async fn rafts(request: &Request) -> Result<Page> {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let matches = request.filter();
     let only_unwell = request.text("only") == "unwell";
     let mut logs = Vec::new();
@@ -26,8 +26,8 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     for topic in others.iter().chain(&internal).filter(|topic| matches(&topic.name)) {
         for placed in topic.partitions.iter().filter(|placed| node.is_none_or(|node| placed.nodes().contains(&node))) {
             if !only_unwell
-                || request.rooms.leader(placed.group).node.is_none()
-                || request.rooms.monitor.is_under_replicated(placed)
+                || request.handles.leader(placed.group).node.is_none()
+                || request.handles.monitor.is_under_replicated(placed)
             {
                 logs.push(placed.group);
             }
@@ -40,7 +40,7 @@ pub async fn rafts(request: &Request) -> Result<Page> {
         let name = image.partition_of_group(*log).map(|(topic, index)| format!("{} {:010}", topic.name, index.0));
         [
             Key::Text(name.unwrap_or_default()),
-            Key::known(request.rooms.leader(*log).node.map(|node| node.0)),
+            Key::known(request.handles.leader(*log).node.map(|node| node.0)),
             Key::known(state.map(|state| u8::from(state.asleep))),
             Key::Unknown,
             Key::known(state.map(|state| state.term)),
@@ -53,7 +53,7 @@ pub async fn rafts(request: &Request) -> Result<Page> {
     if !needs_all {
         logs = listing.page(logs, |log| keys(log, None));
     }
-    let states = request.rooms.log.states(logs.clone(), Whence::At(SeekTo::End)).await;
+    let states = request.handles.log.states(logs.clone(), Whence::At(SeekTo::End)).await;
     if needs_all {
         logs = listing.page(logs, |log| keys(log, states.get(log)));
     }
@@ -66,7 +66,7 @@ pub async fn rafts(request: &Request) -> Result<Page> {
                         (partition_link(&topic.name, index))
                     } @else { b { "controller" } }
                 }
-                td { (leader(request.rooms.leader(*log).node)) }
+                td { (leader(request.handles.leader(*log).node)) }
                 @if let Some(state) = states.get(log) { (raft(request, state)) }
                 @else { td.faint colspan="4" { "No leader is responding." } }
             }
@@ -86,7 +86,7 @@ fn raft(request: &Request, state: &LogState) -> Markup {
         td { @if state.asleep { span.faint { "sleeping" } } @else { "awake" } }
         td { span.badges { @for replica in &state.replicas {
             @let name = format!("{} {}", if replica.votes { "node" } else { "learner" }, replica.node);
-            @if !request.rooms.is_alive(replica.node) { (badge("bad", &format!("{name}: down"))) }
+            @if !request.handles.is_alive(replica.node) { (badge("bad", &format!("{name}: down"))) }
             @else if let Some(lag) = replica.lag {
                 (badge(if lag == 0 { "good" } else { "warn" }, &format!("{name}: {}", count(lag))))
             } @else { (badge("warn", &format!("{name}: unknown"))) }
@@ -96,7 +96,7 @@ fn raft(request: &Request, state: &LogState) -> Markup {
 }
 
 pub fn operations(request: &Request) -> Page {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let body = html! {
         @if image.operations.is_empty() { div.card { p.empty { "No rebalance, move or drain has run recently." } } }
         @for one in image.operations.values().rev() { (operation(one)) }

@@ -14,7 +14,7 @@ use crate::widgets::{badge, card, filter, narrowed};
 pub fn page(request: &Request) -> Result<Page> {
     let node = if request.given("node").is_some() { Some(request.node()?.id.0) } else { None };
     let matches = request.filter();
-    let mut settings = request.rooms.cluster.settings().list();
+    let mut settings = request.handles.cluster.settings().list();
     let is_changed = |setting: &Setting| setting.set || !setting.nodes.is_empty();
     settings.retain(|it| matches(&it.key) && !it.read_only && (!it.hint || is_changed(it)));
     settings.sort_by_key(|setting| !is_changed(setting));
@@ -62,7 +62,7 @@ pub fn page(request: &Request) -> Result<Page> {
 
 fn changes(request: &Request) -> Markup {
     let matches = request.filter();
-    let changes = request.rooms.cluster.settings().changes().into_iter().filter(|change| matches(&change.key));
+    let changes = request.handles.cluster.settings().changes().into_iter().filter(|change| matches(&change.key));
     let mut listing = Listing::new(request, "changes", ["Time", "Resource", "Config", "=Before", "=After"]);
     let changes = listing
         .page(changes, |it| [Key::number(it.at_ms), Key::text(&it.of), Key::text(&it.key), Key::Unknown, Key::Unknown]);

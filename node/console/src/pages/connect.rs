@@ -78,16 +78,16 @@ pub fn page(request: &Request) -> Page {
 }
 
 pub fn examples(request: &Request) -> Markup {
-    let switches = request.rooms.access.switches();
+    let switches = request.handles.access.switches();
     let required = Required { tls: switches.tls_required, login: switches.requires_login() };
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let addresses = |kind| image.nodes.keys().filter_map(|node| request.address(*node, kind)).collect::<Vec<_>>();
     let kafka = addresses(ListenerKind::Kafka).join(",");
     let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, address) in image.nodes.keys().flat_map(|node| request.extra_addresses(*node)) {
         extra.entry(name).or_default().push(address);
     }
-    let nearest = |kind| request.address(request.rooms.node_id(), kind).or_else(|| addresses(kind).pop());
+    let nearest = |kind| request.address(request.handles.node_id(), kind).or_else(|| addresses(kind).pop());
     let languages: Vec<_> = EXAMPLES.split("=== ").filter_map(|section| section.split_once('\n')).collect();
     let (chosen, code) = *languages.iter().find(|(name, _)| *name == request.text("language")).unwrap_or(&languages[0]);
     let example = |title: &str, placeholder: &str, address: &str| {

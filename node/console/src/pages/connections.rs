@@ -20,7 +20,7 @@ const BUSIEST: usize = 5;
 
 pub async fn list(request: &Request) -> Result<Page> {
     let node = request.number::<u32>("node")?;
-    let cluster = &request.rooms.cluster;
+    let cluster = &request.handles.cluster;
     let (all, blocked) =
         tokio::join!(cluster.connections().gather_clients(ClientScope::All), cluster.connections().blocked());
     let is_wanted = wanted(request);
@@ -108,12 +108,12 @@ fn quota_table(request: &Request, quotas: &Quotas) -> Markup {
 }
 
 pub async fn channels(request: &Request) -> Result<Page> {
-    let mut all = request.rooms.queues.delivery().reports().channels(None).await;
+    let mut all = request.handles.queues.delivery().reports().channels(None).await;
     let is_wanted = wanted(request);
     all.by_connection.retain(|(connection, _)| is_wanted(connection));
 
     let body = html! {
-        (incomplete(request.rooms.cluster.connections().missing_nodes_warning(|node| request.rooms.is_alive(node)).as_deref()))
+        (incomplete(request.handles.cluster.connections().missing_nodes_warning(|node| request.handles.is_alive(node)).as_deref()))
         div.card { (channel_table(request, &all)) }
     };
     Ok(Page::live("connections", "Channels", html! { (filter(request)) (button("connections", "Connections")) }, body))
@@ -122,8 +122,8 @@ pub async fn channels(request: &Request) -> Result<Page> {
 pub async fn one(request: &Request) -> Result<Page> {
     let (found, mut channels, blocked) = tokio::join!(
         request.connection(),
-        request.rooms.queues.delivery().reports().channels(None),
-        request.rooms.cluster.connections().blocked()
+        request.handles.queues.delivery().reports().channels(None),
+        request.handles.cluster.connections().blocked()
     );
     let found = found?;
     let connection = &found.connection;
@@ -189,7 +189,7 @@ fn channel_table(request: &Request, all: &Channels) -> Markup {
 }
 
 fn consumer_table(request: &Request, all: &Channels) -> Markup {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let mut consumers = Vec::new();
     for (_, channel) in each(all) {
         for (tag, consumer) in &channel.consumers {

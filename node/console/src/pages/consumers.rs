@@ -15,7 +15,7 @@ use crate::widgets::{badge, filter, incomplete, lag_cells, narrowed, numbers, sp
 pub async fn list(request: &Request) -> Result<Page> {
     let topic = request.given("topic").map(|_| request.topic()).transpose()?;
     let ConsumerList { rows: mut consumers, lacks } =
-        request.rooms.monitor.consumers(&request.caller, topic.as_deref()).await;
+        request.handles.monitor.consumers(&request.caller, topic.as_deref()).await;
     let matches = request.filter();
     consumers.retain(|it| matches(&it.name) || it.log.as_ref().is_some_and(|log| matches(&log.name)));
     let is_part = request.page != "consumers";

@@ -22,20 +22,20 @@ const MESSAGES: usize = 15;
 
 pub async fn one(request: &Request) -> Result<Page> {
     let named = request.cursor(Describe)?;
-    let administration = request.rooms.queues.delivery().administration();
+    let administration = request.handles.queues.delivery().administration();
     let NamedCursorDetail { cursor, consumers } = administration.cursor_detail(&named).await?;
     let from = request.number("from")?.unwrap_or(0);
     let kind = named.stream.queue().kind();
-    let peeked = match request.rooms.access.authorize_quietly(&request.caller, Read, named.into_inner()) {
+    let peeked = match request.handles.access.authorize_quietly(&request.caller, Read, named.into_inner()) {
         Some(readable) => Some(administration.peek_cursor(&readable, from, MESSAGES + 1).await),
         None => None,
     };
 
-    let entries = request.rooms.image().topic(&cursor.topic).and_then(|topic| Entries::of(request, topic));
+    let entries = request.handles.image().topic(&cursor.topic).and_then(|topic| Entries::of(request, topic));
     let mut found = BTreeMap::new();
     if let (Some(entries), Some(Ok(peeked))) = (&entries, &peeked) {
         let offsets: Vec<i64> = peeked.iter().map(|message| message.offset).collect();
-        found = request.rooms.queues.inspection().entries_at(&entries.stream, offsets).await?;
+        found = request.handles.queues.inspection().entries_at(&entries.stream, offsets).await?;
     }
     let mut previews = Previews::default();
     if let (None, Some(Ok(peeked))) = (&entries, &peeked) {

@@ -13,7 +13,7 @@ use crate::text::{count, optional, url};
 use crate::widgets::{badge, button, card, figures, filter, narrowed, numbers, paged, spaced};
 
 pub fn list(request: &Request) -> Page {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let mut exchanges = Vec::new();
     for (name, vhost) in image.topology.vhosts.iter().filter(|(name, _)| request.shows_vhost(name)) {
         exchanges.extend(vhost.exchanges.values().map(|exchange| (&**name, &**exchange)));
@@ -50,7 +50,7 @@ pub fn list(request: &Request) -> Page {
 pub fn one(request: &Request) -> Result<Page> {
     let name = request.text("exchange");
     let exchange = request
-        .rooms
+        .handles
         .queues
         .topology()
         .exchange(request.vhost(), name)
@@ -80,7 +80,7 @@ pub fn one(request: &Request) -> Result<Page> {
 /// One page of the bindings whose source, key or destination matches the filter.
 fn picture(request: &Request, exchanges: &[(&str, &Exchange)]) -> Markup {
     let matches = request.filter();
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let mut all = Vec::new();
     for (vhost, exchange) in exchanges {
         let is_source = matches(&exchange.name);

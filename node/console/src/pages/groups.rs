@@ -126,7 +126,7 @@ fn share_members(request: &Request, group: &ConsumerGroup) -> Markup {
 
 /// The page of each cursor shows its records, and redrives the dead ones.
 async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
-    let all = request.rooms.queues.delivery().reports().gather_cursors(&request.caller, None).await;
+    let all = request.handles.queues.delivery().reports().gather_cursors(&request.caller, None).await;
     let counts = |cursor: &NamedCursorReport| {
         [cursor.figures.map(|it| it.pending), cursor.figures.map(|it| it.dead), cursor.figures.map(|it| it.lost)]
     };
@@ -152,7 +152,7 @@ async fn share_cursors(request: &Request, group: &ConsumerGroup) -> Markup {
 }
 
 fn share_configs(request: &Request, group: &ConsumerGroup) -> Markup {
-    let Some(configs) = request.rooms.shares.group_configs(&request.caller, &group.group) else { return html! {} };
+    let Some(configs) = request.handles.shares.group_configs(&request.caller, &group.group) else { return html! {} };
     let dead_letter_topic = configs.get(DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty());
     let mut rows = Vec::new();
     for (name, value) in &configs {

@@ -59,11 +59,11 @@ pub fn table(request: &Request, nodes: &[NodeReport]) -> Markup {
 pub async fn one(request: &Request) -> Result<Page> {
     let node = request.node()?;
     let (all, mut found) =
-        tokio::join!(request.rooms.cluster.nodes().list_with_state(), request.rooms.monitor.health());
+        tokio::join!(request.handles.cluster.nodes().list_with_state(), request.handles.monitor.health());
     let node = all.into_iter().find(|other| other.id == node.id).unwrap_or(node);
     found.retain(|finding| finding.node() == Some(node.id.0));
 
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
     let replicas = partitions.filter(|placed| placed.nodes().contains(&node.id)).count();
     let state = node.state.as_ref();

@@ -16,12 +16,12 @@ const LARGEST: usize = 10;
 
 pub async fn page(request: &Request) -> Result<Page> {
     let (survey, charts, strings, archive) = tokio::join!(
-        request.rooms.monitor.survey(&request.caller),
+        request.handles.monitor.survey(&request.caller),
         history(request, ChartTarget::Cluster, "Backlog"),
         Box::pin(strings(request)),
-        Box::pin(request.rooms.archiver.status()),
+        Box::pin(request.handles.archiver.status()),
     );
-    let is_empty = request.rooms.image().topics.values().all(|topic| topic.name.starts_with("__"));
+    let is_empty = request.handles.image().topics.values().all(|topic| topic.name.starts_with("__"));
     let body = html! {
         @if survey.findings.is_empty() && survey.backlogs.is_empty() { (verdict(&survey.consumers)) }
         (findings::list(request, &survey.findings, &survey.backlogs))
@@ -37,7 +37,7 @@ pub async fn page(request: &Request) -> Result<Page> {
 
 /// Empty until the first string is set.
 async fn strings(request: &Request) -> Markup {
-    let Some(state) = request.rooms.queues.streams().strings_state().await.transpose() else { return html! {} };
+    let Some(state) = request.handles.queues.streams().strings_state().await.transpose() else { return html! {} };
     let state = state.ok();
     let body = html! {
         @if state.is_some_and(|state| state.is_restoring) {

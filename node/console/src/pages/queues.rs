@@ -32,9 +32,9 @@ const MESSAGES: usize = 15;
 const DEAD: &str = "Dead";
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let all_stats = request.rooms.queues.delivery().reports().all_queue_stats().await;
+    let all_stats = request.handles.queues.delivery().reports().all_queue_stats().await;
     let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let matches = request.filter();
     let queues = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
     let queues = queues.filter(|it| (matches(&it.name) || matches(&it.vhost)) && request.shows_vhost(&it.vhost));
@@ -49,7 +49,8 @@ pub async fn list(request: &Request) -> Result<Page> {
     });
 
     let has_deaths = queues.iter().any(|queue| stats(queue).is_some_and(|stats| stats.dead.all() > 0));
-    let mut routes = if has_deaths { request.rooms.queues.inspection().dead_letter_routes().await } else { Vec::new() };
+    let mut routes =
+        if has_deaths { request.handles.queues.inspection().dead_letter_routes().await } else { Vec::new() };
     routes.retain(|route| all_stats.get(&route.target).is_some_and(|stats| stats.counts.ready > 0));
 
     let rows = html! {
@@ -97,8 +98,8 @@ pub async fn one(request: &Request) -> Result<Page> {
     }
 
     let from = request.number("from")?.unwrap_or(0);
-    let permit = request.rooms.access.authorize_quietly(&request.caller, Read, queue.clone());
-    let reports = request.rooms.queues.delivery().reports();
+    let permit = request.handles.access.authorize_quietly(&request.caller, Read, queue.clone());
+    let reports = request.handles.queues.delivery().reports();
     let cursor = async {
         match &permit {
             Some(queue) => reports.cursor_with_records(queue, from, MESSAGES + 1).await,
@@ -106,19 +107,19 @@ pub async fn one(request: &Request) -> Result<Page> {
         }
     };
     let (report, cursor, consumers, charts) = tokio::join!(
-        request.rooms.queues.reports().queue(&queue),
+        request.handles.queues.reports().queue(&queue),
         cursor,
         reports.consumers(&queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let mut targets = Vec::new();
     if report.stats.is_some_and(|stats| stats.dead.all() > 0) {
-        targets = request.rooms.queues.inspection().dead_letter_targets(&queue).await;
+        targets = request.handles.queues.inspection().dead_letter_targets(&queue).await;
         targets.truncate(ROWS);
     }
     let dead_letters = dead_letters(request, &targets).await;
     let deaths = deaths(request, &queue, &report, &targets);
-    let topic = request.rooms.image().topic_by_id(queue.topic).cloned();
+    let topic = request.handles.image().topic_by_id(queue.topic).cloned();
     let held = if let Some(topic) = topic {
         transactions::notice(request, &topic).await
     } else {
@@ -163,8 +164,8 @@ pub async fn one(request: &Request) -> Result<Page> {
 /// A stream has no cursor, so its messages are shown as the records of its topic.
 async fn stream(request: &Request, queue: &Queue) -> Page {
     let (report, consumers, charts) = tokio::join!(
-        request.rooms.queues.reports().queue(queue),
-        request.rooms.queues.delivery().reports().consumers(queue),
+        request.handles.queues.reports().queue(queue),
+        request.handles.queues.delivery().reports().consumers(queue),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );
     let figure = |of: fn(QueueStats) -> u64| known(report.stats.map(of).map(count));
@@ -202,7 +203,7 @@ fn rates(stats: Option<&QueueStats>) -> [Option<f64>; 2] {
 /// A notice for each of the dead-letter queues in which messages are ready.
 async fn dead_letters(request: &Request, targets: &[Arc<Queue>]) -> Markup {
     let stats =
-        join_all(targets.iter().map(|target| request.rooms.queues.delivery().reports().queue_stats(target))).await;
+        join_all(targets.iter().map(|target| request.handles.queues.delivery().reports().queue_stats(target))).await;
     html! {
         @for (target, stats) in targets.iter().zip(stats) {
             @if let Some(ready @ 1..) = stats.filter(|_| !target.is_stream()).map(|stats| stats.counts.ready) {
@@ -292,7 +293,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
     let body = html! {
         (table(&["Reason", "#Messages"], "No dead messages have been recorded.", rows))
         @for target in targets { p.note { "Dead letters were sent to " (queue_link(target)) "." } }
-        @if request.rooms.queues.topology().rules(queue).arguments.dead_letter_exchange.is_none() {
+        @if request.handles.queues.topology().rules(queue).arguments.dead_letter_exchange.is_none() {
             p.note { "The queue has no dead-letter exchange, so dead messages are dropped." }
         }
     };
@@ -300,7 +301,7 @@ fn deaths(request: &Request, queue: &Queue, report: &QueueReport, targets: &[Arc
 }
 
 pub fn sources(request: &Request, queue: &Queue) -> Markup {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let destination = Destination::Queue(queue.name.clone());
     let vhost = image.topology.vhost(&queue.vhost).into_iter();
     let all: Vec<_> = vhost.flat_map(|vhost| vhost.bindings_to(&destination)).map(|binding| &**binding).collect();

@@ -35,12 +35,12 @@ pub async fn page(request: &Request) -> Result<Page> {
     let topic = request.readable_topic()?;
     let (index, LabelledRecord { view: mut record, transaction }) = find(request, &topic).await?;
     let (value, state) = tokio::join!(
-        request.rooms.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
-        request.rooms.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
+        request.handles.log.value(&topic, index, record.offset, 0, SHOWN_BYTES),
+        request.handles.log.state(topic.partitions[index].group, Whence::At(SeekTo::End)),
     );
     let mut decoder = RecordDecoder::default();
     let decoded = Box::pin(decoder.record(request, &topic, &record)).await.unwrap_or_default();
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let queue = image.queue_of_topic(topic.id);
 
     let deaths = take_deaths(&mut record);
@@ -57,7 +57,7 @@ pub async fn page(request: &Request) -> Result<Page> {
     let mut own_view = html! {};
     let mut has_body = true;
     if let Some(entries) = Entries::of(request, &topic) {
-        let found = request.rooms.queues.inspection().entries_at(&entries.stream, vec![record.offset]).await?;
+        let found = request.handles.queues.inspection().entries_at(&entries.stream, vec![record.offset]).await?;
         own_view = entry_card(entries.form, found.get(&record.offset));
         has_body = record.value.is_some();
     }
@@ -97,16 +97,16 @@ pub async fn download(request: &Request) -> Result<Page> {
     let (index, record) = find(request, &topic).await?;
     let RecordView { partition, offset, value_bytes, .. } = record.view;
 
-    let source = (request.rooms.clone(), request.caller.clone(), Arc::clone(&topic));
+    let source = (request.handles.clone(), request.caller.clone(), Arc::clone(&topic));
     let parts = futures::stream::try_unfold(0, move |from| {
-        let (rooms, caller, topic) = source.clone();
+        let (handles, caller, topic) = source.clone();
         async move {
             if from as u64 >= value_bytes {
                 return Ok::<_, BoxError>(None);
             }
             // A right may end during a long download.
-            let topic = rooms.access.authorize(&caller, Read, topic)?;
-            let part = rooms.log.value(&topic, index, offset, from, usize::MAX).await?;
+            let topic = handles.access.authorize(&caller, Read, topic)?;
+            let part = handles.log.value(&topic, index, offset, from, usize::MAX).await?;
             let next = from + part.len();
             Ok((next > from).then_some((part, next)))
         }
@@ -126,7 +126,7 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
     let partition = request.number("partition")?.unwrap_or(0);
     let mut offset = request.number("offset")?.unwrap_or(0);
     if let Some((towards, place)) = turn(request) {
-        let mut found = request.rooms.log.browse(topic, Some(partition), place, towards, 1).await?;
+        let mut found = request.handles.log.browse(topic, Some(partition), place, towards, 1).await?;
         if let Some(failure) = found.failure {
             return Err(failure.into());
         }
@@ -134,7 +134,7 @@ async fn find(request: &Request, topic: &Permit<Read, Arc<Topic>>) -> Result<(us
             found.records.pop().ok_or_else(|| Failure::missing("further record next to offset", place))?.view.offset;
     }
 
-    let record = request.rooms.log.record(topic, partition, offset).await?;
+    let record = request.handles.log.record(topic, partition, offset).await?;
     Ok((partition, record))
 }
 
@@ -236,7 +236,7 @@ fn death_table(request: &Request, vhost: Option<&str>, deaths: &[Value]) -> Mark
             @let queue = text(&death["queue"]);
             @let keys: Vec<_> = death["routing-keys"].as_array().into_iter().flatten().map(text).collect();
             tr {
-                td.name { @match vhost.and_then(|vhost| request.rooms.queues.topology().queue(vhost, &queue)) {
+                td.name { @match vhost.and_then(|vhost| request.handles.queues.topology().queue(vhost, &queue)) {
                     Some(queue) => { (queue_link(&queue)) }
                     None => { (queue) }
                 } }

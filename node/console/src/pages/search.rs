@@ -68,13 +68,13 @@ pub async fn page(request: &Request) -> Result<Page> {
         let body = html! { div.card { p.empty { "Type a name or part of a name into the search box." } } };
         return Ok(Page::still("search", "Search", html! {}, body));
     }
-    let rooms = &request.rooms;
+    let handles = &request.handles;
     let (groups, cursors) = tokio::join!(
-        rooms.groups.gather_groups(),
-        rooms.queues.delivery().reports().gather_cursors(&request.caller, None)
+        handles.groups.gather_groups(),
+        handles.queues.delivery().reports().gather_cursors(&request.caller, None)
     );
 
-    let image = rooms.image();
+    let image = handles.image();
     let mut search = Search { wanted: wanted.to_lowercase(), found: Vec::new() };
     search.offer_topology(&image);
     for group in &groups.rows {
@@ -86,7 +86,7 @@ pub async fn page(request: &Request) -> Result<Page> {
         let kind = form.map_or("cursor", EntryForm::cursor_noun);
         search.offer(&cursor.name, kind, &cursor.stream, || cursor_url("cursor", cursor));
     }
-    if rooms.access.allows(&request.caller, RequiredAccess::SEE_SECURITY).is_ok() {
+    if handles.access.allows(&request.caller, RequiredAccess::SEE_SECURITY).is_ok() {
         for user in image.security().users.keys() {
             search.offer(user, "user", "", || url("access", &[("q", user)]));
         }

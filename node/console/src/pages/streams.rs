@@ -24,9 +24,9 @@ use crate::widgets::{
 
 /// The page `streams` or `buckets`.
 pub async fn list(request: &Request, page: &'static str, title: &str) -> Result<Page> {
-    let all_stats = request.rooms.queues.delivery().reports().all_queue_stats().await;
+    let all_stats = request.handles.queues.delivery().reports().all_queue_stats().await;
     let stats = |queue: &Queue| all_stats.get(&queue.partition_group);
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let matches = request.filter();
     let all = image.topology.vhosts.values().flat_map(|vhost| vhost.queues.values());
     let all = all.filter(|it| section_of(it.kind()) == page && (matches(&it.name) || matches(&it.vhost)));
@@ -73,11 +73,11 @@ pub async fn one(request: &Request) -> Result<Page> {
 }
 
 async fn in_own_words(request: &Request, queue: &Queue, form: EntryForm) -> Result<Page> {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let topic = image.topic_by_id(queue.topic).ok_or_else(|| Failure::missing("stream", &queue.name))?;
     let (report, cursors, entries, charts) = tokio::join!(
-        request.rooms.queues.reports().queue(queue),
-        request.rooms.queues.delivery().reports().gather_cursors(&request.caller, Some(topic)),
+        request.handles.queues.reports().queue(queue),
+        request.handles.queues.delivery().reports().gather_cursors(&request.caller, Some(topic)),
         Box::pin(entries(request, topic, form)),
         history(request, ChartTarget::Queue(queue.partition_group), "Backlog"),
     );

@@ -26,7 +26,7 @@ const READERS_MAX: usize = 3;
 type States = BTreeMap<GroupId, LogState>;
 
 pub async fn list(request: &Request) -> Result<Page> {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let matches = request.filter();
     let mut topics: Vec<&Topic> =
         image.visible_topics().map(|topic| &**topic).filter(|it| !it.is_internal() && matches(&it.name)).collect();
@@ -40,7 +40,7 @@ pub async fn list(request: &Request) -> Result<Page> {
     }
     let logs = topics.iter().flat_map(|topic| &topic.partitions).map(|placed| placed.group).collect();
     let (states, groups) =
-        tokio::join!(request.rooms.log.states(logs, Whence::At(SeekTo::End)), request.rooms.groups.gather_groups());
+        tokio::join!(request.handles.log.states(logs, Whence::At(SeekTo::End)), request.handles.groups.gather_groups());
     if needs_all {
         topics = listing.page(topics, |topic| keys(topic, &states));
     }
@@ -101,12 +101,12 @@ fn sum(topic: &Topic, states: &States, figure: fn(&LogState) -> u64) -> Option<u
 
 pub async fn one(request: &Request) -> Result<Page> {
     let topic = request.topic()?;
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let (held, charts, partitions, all) = tokio::join!(
         Box::pin(transactions::notice(request, &topic)),
         history(request, ChartTarget::of_topic(&image, topic.id), "Backlog"),
         partitions(request, &topic),
-        request.rooms.monitor.consumers(&request.caller, Some(&topic)),
+        request.handles.monitor.consumers(&request.caller, Some(&topic)),
     );
     let mut listing = Listing::new(request, "readers", ["Consumer", "#Lag", "#Behind", "Kind", "#Partition"]);
     let partition = |reader: &ConsumerStatus| reader.log.as_ref().and_then(|log| log.partition);
@@ -166,13 +166,13 @@ fn readers<'a>(groups: &'a [ConsumerGroup], topic: &Topic) -> Vec<(&'a str, Lag)
 
 async fn partitions(request: &Request, topic: &Topic) -> Markup {
     let logs = topic.partitions.iter().map(|placed| placed.group).collect();
-    let states = request.rooms.log.states(logs, Whence::At(SeekTo::End)).await;
+    let states = request.handles.log.states(logs, Whence::At(SeekTo::End)).await;
     let mut listing = Listing::new(request, "page", ["Partition", "Leader", "=Replicas", "#Start", "#End", "#Size"]);
     let partitions = listing.page(topic.partitions.iter().enumerate(), |(index, placed)| {
         let state = states.get(&placed.group);
         [
             Key::number(*index),
-            Key::known(request.rooms.leader(placed.group).node.map(|node| node.0)),
+            Key::known(request.handles.leader(placed.group).node.map(|node| node.0)),
             Key::Unknown,
             Key::known(state.map(|state| state.start)),
             Key::known(state.map(|state| state.end)),
@@ -185,7 +185,7 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
             @let state = states.get(&placed.group);
             tr {
                 td { a href=(url("records", &[("topic", &topic.name), ("partition", &index.to_string())])) { (index) } }
-                td { (leader(request.rooms.leader(placed.group).node)) }
+                td { (leader(request.handles.leader(placed.group).node)) }
                 td { (replicas(request, placed)) }
                 (numbers(&[
                     known(state.map(|state| count(state.start))),
@@ -199,10 +199,10 @@ async fn partitions(request: &Request, topic: &Topic) -> Markup {
 }
 
 fn replicas(request: &Request, placed: &Partition) -> Markup {
-    let behind = request.rooms.cluster.replicas().behind(placed.group);
+    let behind = request.handles.cluster.replicas().behind(placed.group);
     html! {
         span.badges { @for node in placed.nodes() {
-            @if !request.rooms.is_alive(node) { (badge("bad", &format!("{node} down"))) }
+            @if !request.handles.is_alive(node) { (badge("bad", &format!("{node} down"))) }
             @else if behind.contains(&node) { (badge("warn", &format!("{node} behind"))) }
             @else { (badge("good", &node.to_string())) }
         } }
@@ -213,7 +213,7 @@ fn configs(request: &Request, topic: &Topic) -> Markup {
     let mut main = Vec::new();
     let mut others = Vec::new();
     for config in
-        request.rooms.image().configs().describe_topic(topic, Some(request.rooms.node_id()), &Default::default())
+        request.handles.image().configs().describe_topic(topic, Some(request.handles.node_id()), &Default::default())
     {
         let is_main = config.source == Source::Topic || ["cleanup.policy", "retention.ms"].contains(&config.name);
         let list = if is_main { &mut main } else { &mut others };

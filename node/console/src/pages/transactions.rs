@@ -19,7 +19,7 @@ pub async fn list(request: &Request) -> Result<Page> {
         None => (TransactionFilter::Unfinished, button(&request.with(&[("all", "1")]), "Show all")),
     };
     let (mut transactions, mut held) =
-        tokio::join!(request.rooms.groups.transactions(which), request.rooms.monitor.held_partitions(None));
+        tokio::join!(request.handles.groups.transactions(which), request.handles.monitor.held_partitions(None));
     let matches = request.filter();
     transactions.rows.retain(|it| matches(&it.id) || it.partitions.iter().any(|partition| matches(&partition.topic)));
     held.rows.retain(|it| matches(&it.log.topic) || matches(it.transactional_id.as_deref().unwrap_or_default()));
@@ -98,7 +98,7 @@ fn held_table(request: &Request, held: &[HeldPartition]) -> Markup {
 /// page jump.
 pub async fn notice(request: &Request, topic: &Topic) -> Markup {
     const AGE_MS_MIN: u64 = 5_000;
-    let held = request.rooms.monitor.held_partitions(Some(topic)).await.rows;
+    let held = request.handles.monitor.held_partitions(Some(topic)).await.rows;
     html! {
         @if let Some(oldest) = held.first().filter(|oldest| oldest.age_ms >= AGE_MS_MIN) {
             p.notice.plain {

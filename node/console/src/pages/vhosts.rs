@@ -12,7 +12,7 @@ use crate::text::{bytes, count, known, url};
 use crate::widgets::{badge, button, card, filter, narrowed, numbers, paged, spaced, table};
 
 pub fn list(request: &Request) -> Page {
-    let image = request.rooms.image();
+    let image = request.handles.image();
     let matches = request.filter();
     let vhosts = image.topology.vhosts.iter().filter(|(name, _)| matches(name));
     let vhosts = vhosts.map(|(name, it)| {
@@ -53,17 +53,17 @@ pub fn list(request: &Request) -> Page {
 
 /// The disk quotas of virtual hosts and topic prefixes, if there are any and the caller may list them.
 fn disk_quotas(request: &Request) -> Markup {
-    if request.rooms.image().quotas().disk_limits().next().is_none() {
+    if request.handles.image().quotas().disk_limits().next().is_none() {
         return html! {};
     }
-    let Ok(quotas) = request.rooms.cluster.settings().quotas(&request.caller) else { return html! {} };
+    let Ok(quotas) = request.handles.cluster.settings().quotas(&request.caller) else { return html! {} };
     let matches = request.filter();
     let limits: Vec<_> = quotas.disk_limits().filter(|(tenant, _)| matches(&tenant.to_string())).collect();
 
     let (shown, pager) = paged(request, "quotas", limits.len());
     let rows = html! {
         @for (tenant, limit) in &limits[shown] {
-            @let used = request.rooms.disk_quotas().used_bytes(tenant);
+            @let used = request.handles.disk_quotas().used_bytes(tenant);
             tr {
                 td.name {
                     (tenant.to_string())
@@ -78,7 +78,7 @@ fn disk_quotas(request: &Request) -> Markup {
 
 pub fn policies(request: &Request) -> Page {
     let matches = request.filter();
-    let mut reports = request.rooms.queues.topology().policy_reports();
+    let mut reports = request.handles.queues.topology().policy_reports();
     reports.retain(|report| matches(&report.policy.name) && request.shows_vhost(&report.policy.vhost));
 
     let heads = ["Policy", "Pattern", "=Definition", "Applies to", "#Priority", "#Queues", ""];

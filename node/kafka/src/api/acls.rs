@@ -96,7 +96,7 @@ fn permission(acl: &Acl) -> i8 {
 
 /// Tools take this code for a cluster without an authorizer, and leave their ACL pages out.
 pub(super) fn check_enabled(call: &Call) -> Result<(), KafkaError> {
-    if call.rooms().image().security().users.is_empty() {
+    if call.handles().image().security().users.is_empty() {
         let words = "ACLs require at least one user. Run `flotilla user add NAME --role admin` on a node.";
         return Err(KafkaError::new(ErrorCode::SecurityDisabled, words));
     }

@@ -14,5 +14,5 @@ pub(crate) async fn answer(call: Call, request: AddOffsetsToTxnRequest) -> AddOf
 async fn add(call: &Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     let producer = producer_call(call, &request.transactional_id, request.producer_id, request.producer_epoch)?;
     let group = call.authorize(Read, GroupName(request.group_id.as_str()))?;
-    call.rooms().groups.add_group(producer, group).await.map_err(|error| code(call, &error))
+    call.handles().groups.add_group(producer, group).await.map_err(|error| code(call, &error))
 }

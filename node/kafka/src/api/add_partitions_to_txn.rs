@@ -29,7 +29,7 @@ pub(crate) async fn answer(call: Call, request: AddPartitionsToTxnRequest) -> Ad
 
     let all: Result<Vec<_>, ErrorCode> = found.iter().flatten().cloned().collect();
     let of_others = match (producer, all) {
-        (Ok(producer), Ok(all)) => match call.rooms().groups.add_partitions(producer, all).await {
+        (Ok(producer), Ok(all)) => match call.handles().groups.add_partitions(producer, all).await {
             Ok(()) => ErrorCode::None,
             Err(error) => code(&call, &error),
         },
@@ -43,7 +43,7 @@ pub(crate) async fn answer(call: Call, request: AddPartitionsToTxnRequest) -> Ad
 
 /// A stream that takes no transactions is added too. Produce refuses it in words, and the client can then abort.
 fn find(call: &Call, name: &Str, index: i32) -> Found {
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let topic = topic(call, Write, &image, name, Uuid::ZERO)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);

@@ -38,7 +38,7 @@ async fn alter(
     changes: Vec<QuotaChange>,
     validate_only: bool,
 ) -> Result<Vec<Result<(), KafkaError>>, KafkaError> {
-    match call.rooms().cluster.settings().change_quotas(&call.caller, changes, validate_only).await {
+    match call.handles().cluster.settings().change_quotas(&call.caller, changes, validate_only).await {
         Ok(results) => Ok(results.into_iter().map(|result| result.map_err(refusal)).collect()),
         Err(NotSet::Refused(error)) => Err(refusal(error)),
         Err(NotSet::Controller(error)) => Err(Verb::Control.refusal(&error)),

@@ -69,7 +69,7 @@ async fn refuse_without_space(
     }
 
     let changes: Vec<ReplicaChange> = items.iter().flatten().cloned().collect();
-    let Err(why) = Box::pin(check_added_replicas(&call.rooms().cluster, &changes)).await else { return items };
+    let Err(why) = Box::pin(check_added_replicas(&call.handles().cluster, &changes)).await else { return items };
     let refusal = KafkaError::new(ErrorCode::InvalidReplicaAssignment, why.to_string());
     items.into_iter().map(|item| item.and(Err(refusal.clone()))).collect()
 }

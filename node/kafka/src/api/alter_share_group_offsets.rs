@@ -41,7 +41,7 @@ async fn alter(call: &Call, request: &AlterShareGroupOffsetsRequest) -> Result<V
         ids.push(id);
     }
     let offsets = Vec::from_iter(offsets);
-    let results = call.rooms().shares.alter_offsets(&call.caller, request.group_id.as_str(), &offsets).await?;
+    let results = call.handles().shares.alter_offsets(&call.caller, request.group_id.as_str(), &offsets).await?;
     call.note_change([&request.group_id]);
     let results = BTreeMap::from_iter(offsets.iter().map(|(partition, _)| *partition).zip(results));
 

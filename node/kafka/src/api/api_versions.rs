@@ -20,7 +20,7 @@ pub(crate) async fn answer(call: Call, request: ApiVersionsRequest) -> ApiVersio
         return messages::api_versions_response(ErrorCode::InvalidRequest);
     }
     let mut answer = messages::api_versions_response(ErrorCode::None);
-    let image = call.rooms().image();
+    let image = call.handles().image();
     for feature in FEATURES {
         let name = Str::from_static(feature.name);
         answer.supported_features.push(SupportedFeatureKey {

@@ -66,7 +66,7 @@ pub(super) async fn alter<A, T: Guarded>(
 
 /// The settings of the node's own config file, by the names that Kafka has for them, with the client's listener.
 pub(super) fn statics(call: &Call) -> Configs {
-    let config = call.rooms().config();
+    let config = call.handles().config();
     let (name, kafka) = match &call.client.extra_listener {
         Some(extra) => (extra.name.to_ascii_uppercase(), &extra.listener),
         None => ("PLAINTEXT".to_owned(), &config.listeners.kafka),

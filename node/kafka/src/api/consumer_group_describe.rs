@@ -29,7 +29,7 @@ pub(crate) async fn answer(call: Call, request: ConsumerGroupDescribeRequest) ->
 
 async fn describe(call: &Call, group_id: Str, with_operations: bool) -> DescribedGroup {
     let authorized_operations = operations(call, &group_id, with_operations);
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let shown = |group: Option<&Group>| match group {
         None => Err(format!("Group {group_id} not found.")),
         Some(group) => match group.consumer() {

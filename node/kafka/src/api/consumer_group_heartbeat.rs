@@ -25,7 +25,9 @@ const OWN_IDS_FROM: i16 = 1;
 pub(crate) async fn answer(call: Call, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     let group = request.group_id.clone();
     let beaten = match check(&call, &request).and_then(|()| beating(&call, request)) {
-        Ok(beating) => call.rooms().groups.consumer_heartbeat(beating).await.map_err(|denied| refused(&group, &denied)),
+        Ok(beating) => {
+            call.handles().groups.consumer_heartbeat(beating).await.map_err(|denied| refused(&group, &denied))
+        }
         Err(refusal) => Err(refusal),
     };
     match beaten {
@@ -53,7 +55,7 @@ fn check(call: &Call, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Kaf
     let epoch = request.member_epoch;
     let id_is_ours = call.version < OWN_IDS_FROM && epoch == JOINS;
     match () {
-        () if call.rooms().image().feature(GROUP_VERSION) < 1 => Err(KafkaError::new(
+        () if call.handles().image().feature(GROUP_VERSION) < 1 => Err(KafkaError::new(
             ErrorCode::UnsupportedVersion,
             "The consumer group protocol is disabled because group.version is 0. \
              Use group.protocol=classic, or run `flotilla cluster features set group.version=1`.",
@@ -127,9 +129,9 @@ fn topic_partitions(owned: request::TopicPartitions) -> impl Iterator<Item = Top
 
 async fn respond(call: &Call, group: &str, member: String, beaten: Beaten) -> ConsumerGroupHeartbeatResponse {
     let assigned = assigned(call, group, &member, beaten.assigned).await;
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let every =
-        image.configs().group_value(group, "consumer.heartbeat.interval.ms", Some(call.rooms().node_id())).parse();
+        image.configs().group_value(group, "consumer.heartbeat.interval.ms", Some(call.handles().node_id())).parse();
     let leaves = beaten.epoch == LEAVES || beaten.epoch == LEAVES_FOR_NOW;
     ConsumerGroupHeartbeatResponse {
         member_id: Some(member.into()),
@@ -148,17 +150,17 @@ async fn assigned(
     member: &str,
     mut news: Option<BTreeSet<TopicPartition>>,
 ) -> Option<BTreeSet<TopicPartition>> {
-    let changes = call.rooms().access.changes();
+    let changes = call.handles().access.changes();
     if news.is_none() && call.client.assigned_under.load(Ordering::Relaxed) != changes {
         let by_expression = |group: Option<&Group>| {
             let member = group?.consumer()?.members.get(member)?;
             member.subscription.pattern.as_ref().map(|_| member.assigned.clone())
         };
-        news = call.rooms().groups.read_group(group, by_expression).await.ok()?;
+        news = call.handles().groups.read_group(group, by_expression).await.ok()?;
     }
     call.client.assigned_under.store(changes, Ordering::Relaxed);
 
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let is_hidden = |topic_partition: &TopicPartition| {
         image.topic_by_id(topic_partition.topic).is_some_and(|topic| !call.may_describe(Resource::topic(&topic.name)))
     };

@@ -51,7 +51,7 @@ pub(super) async fn secure_each(
     changes: Vec<Result<SecurityChange, KafkaError>>,
 ) -> Vec<Result<(), KafkaError>> {
     let secure = |changes| async move {
-        let secured = call.rooms().cluster.security().secure(&call.caller, changes).await.map_err(not_secured)?;
+        let secured = call.handles().cluster.security().secure(&call.caller, changes).await.map_err(not_secured)?;
         Ok(secured.results.into_iter().map(|result| result.map_err(refusal)).collect())
     };
     each_by(changes, secure).await
@@ -105,20 +105,20 @@ async fn propose<R>(
     results: Results<R>,
 ) -> Result<Vec<Result<R, KafkaError>>, KafkaError> {
     let command = call.authorize(Run, command)?;
-    call.note_change(command.rights(Operation::All, &call.rooms().image()).iter().map(|right| &right.resource));
-    let reply = match timeout(request_timeout, call.rooms().cluster.metadata().control_for(&call.caller, command)).await
-    {
-        Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
-        Err(_elapsed) => {
-            let why = match call.throttle_time_ms(Rate::Mutate) {
-                0 => "timed out waiting for a response from the controller",
-                _ => "the request timed out while the client was throttled by its controller_mutation_rate quota",
-            };
-            return Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
-        }
-    };
+    call.note_change(command.rights(Operation::All, &call.handles().image()).iter().map(|right| &right.resource));
+    let reply =
+        match timeout(request_timeout, call.handles().cluster.metadata().control_for(&call.caller, command)).await {
+            Ok(reply) => reply.map_err(|error| Verb::Control.refusal(&error))?,
+            Err(_elapsed) => {
+                let why = match call.throttle_time_ms(Rate::Mutate) {
+                    0 => "timed out waiting for a response from the controller",
+                    _ => "the request timed out while the client was throttled by its controller_mutation_rate quota",
+                };
+                return Err(KafkaError::new(ErrorCode::RequestTimedOut, why));
+            }
+        };
     // The client may ask another node next, and some clients cache metadata for minutes.
-    call.rooms().cluster.metadata().spread(reply.version).await;
+    call.handles().cluster.metadata().spread(reply.version).await;
     let results = results(reply.outcome).map_err(|_| mismatch())?;
     Ok(results.into_iter().map(|result| result.map_err(refusal)).collect())
 }

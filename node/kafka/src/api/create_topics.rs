@@ -27,7 +27,7 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     let validate_only = request.validate_only;
     let timeout = clamp_timeout(request.timeout_ms);
     let deadline = Instant::now() + timeout;
-    let intake = call.rooms().cluster.settings().config_intake().await;
+    let intake = call.handles().cluster.settings().config_intake().await;
     let count =
         |asked: &CreatableTopic| usize::try_from(asked.num_partitions).unwrap_or(1).max(asked.assignments.len());
     let too_many = request.topics.iter().map(count).sum::<usize>() > PARTITIONS_MAX;
@@ -41,7 +41,7 @@ pub(crate) async fn answer(call: Call, request: CreateTopicsRequest) -> CreateTo
     if !validate_only {
         await_leaders(&call, deadline, &mut results, |_, created| created.name.clone()).await;
     }
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let topics = names.into_iter().zip(results).map(|((name, configs), result)| match result {
         Ok(created) => success(&call, &image, created, configs, validate_only),
         Err(refusal) => CreatableTopicResult {
@@ -116,7 +116,7 @@ fn success(
     validate_only: bool,
 ) -> CreatableTopicResult {
     let topic = Topic { id: created.id, name: created.name, configs, partitions: Vec::new() };
-    let shows_configs = call.rooms().access.may(&call.caller, Operation::DescribeConfigs, &topic);
+    let shows_configs = call.handles().access.may(&call.caller, Operation::DescribeConfigs, &topic);
     let statics = statics(call);
     let entry = |described: model::controller::Described<'_>| CreatableTopicConfigs {
         name: Str::from_static(described.key.name),
@@ -127,7 +127,7 @@ fn success(
         ..Default::default()
     };
     let described =
-        || image.configs().describe_topic(&topic, Some(call.rooms().node_id()), &statics).into_iter().map(entry);
+        || image.configs().describe_topic(&topic, Some(call.handles().node_id()), &statics).into_iter().map(entry);
     CreatableTopicResult {
         topic_id: if validate_only { wire::kafka::Uuid::ZERO } else { uuid(topic.id) },
         num_partitions: created.partitions,

@@ -37,8 +37,8 @@ pub(crate) async fn answer(call: Call, request: DeleteAclsRequest) -> DeleteAcls
 
 async fn current_acls(call: &Call) -> Found {
     check_enabled(call)?;
-    call.rooms().cluster.security().may_secure(&call.caller).await.map_err(control::not_secured)?;
-    let image = call.rooms().confirmed_image().await.ok_or(ErrorCode::RequestTimedOut)?;
+    call.handles().cluster.security().may_secure(&call.caller).await.map_err(control::not_secured)?;
+    let image = call.handles().confirmed_image().await.ok_or(ErrorCode::RequestTimedOut)?;
     Ok(image.security().rules.acls().to_vec())
 }
 

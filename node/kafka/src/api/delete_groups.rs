@@ -21,5 +21,5 @@ async fn result(call: &Call, group_id: Str) -> DeletableGroupResult {
 
 async fn delete(call: &Call, group: &Str) -> Result<(), ErrorCode> {
     let group = call.authorize(Delete, GroupName(group.as_str()))?;
-    call.rooms().shares.delete_group(group).await.map_err(|denied| code(&denied))
+    call.handles().shares.delete_group(group).await.map_err(|denied| code(&denied))
 }

@@ -58,10 +58,10 @@ async fn delete(call: &Call, topic: &Str, asked: &DeleteRecordsPartition) -> Res
     if model::controller::internal::is_internal(topic.as_str()) {
         return Err(ErrorCode::InvalidTopic);
     }
-    let image = call.rooms().image();
-    let node = Some(call.rooms().node_id());
+    let image = call.handles().image();
+    let node = Some(call.handles().node_id());
     if image.topic_by_id(partition.topic).is_some_and(|topic| !image.configs().cleans_up_by("delete", topic, node)) {
         return Err(ErrorCode::PolicyViolation);
     }
-    call.rooms().log.delete_records(partition, asked.offset).await.map_err(|error| Verb::Append.code(&error))
+    call.handles().log.delete_records(partition, asked.offset).await.map_err(|error| Verb::Append.code(&error))
 }

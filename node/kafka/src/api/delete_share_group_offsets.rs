@@ -24,7 +24,7 @@ pub(crate) async fn answer(call: Call, request: DeleteShareGroupOffsetsRequest) 
 async fn delete(call: &Call, request: &DeleteShareGroupOffsetsRequest) -> Result<Vec<Topic>, KafkaError> {
     let ids: Vec<_> = request.topics.iter().map(|topic| topic_id(call, Read, &topic.topic_name)).collect();
     let known = Vec::from_iter(BTreeSet::from_iter(ids.iter().flatten().copied()));
-    let results = call.rooms().shares.delete_offsets(&call.caller, request.group_id.as_str(), &known).await?;
+    let results = call.handles().shares.delete_offsets(&call.caller, request.group_id.as_str(), &known).await?;
     call.note_change([&request.group_id]);
     let results = BTreeMap::from_iter(known.into_iter().zip(results));
 

@@ -66,9 +66,9 @@ fn reference(asked: &DeleteTopicState) -> Result<TopicRef, KafkaError> {
 /// Rules know names, so under rules this node must know the topic that an id stands for.
 fn known(call: &Call, reference: TopicRef) -> Result<TopicRef, KafkaError> {
     if let TopicRef::Id(id) = reference
-        && call.rooms().access.switches().authorization != Authorization::Open
+        && call.handles().access.switches().authorization != Authorization::Open
     {
-        topic(call, Delete, &call.rooms().image(), &Str::default(), uuid(id))?;
+        topic(call, Delete, &call.handles().image(), &Str::default(), uuid(id))?;
     }
     Ok(reference)
 }

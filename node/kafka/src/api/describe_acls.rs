@@ -35,7 +35,7 @@ fn find(call: &Call, filter: &Fields) -> Result<Vec<DescribeAclsResource>, Kafka
     call.authorize(Describe, Resource::CLUSTER)?;
     filter.check_filter()?;
 
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let found: Vec<&Arc<Acl>> = image.security().rules.acls().iter().filter(|acl| filter.finds(acl)).collect();
     let by_resource =
         found.chunk_by(|one, next| (one.kind, one.is_prefix, &one.name) == (next.kind, next.is_prefix, &next.name));

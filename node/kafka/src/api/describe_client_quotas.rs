@@ -26,7 +26,8 @@ pub(crate) async fn answer(call: Call, request: DescribeClientQuotasRequest) -> 
 }
 
 fn describe(call: &Call, request: &DescribeClientQuotasRequest) -> Result<Vec<EntryData>, KafkaError> {
-    let table = call.rooms().cluster.settings().quotas(&call.caller).map_err(|forbidden| forbidden_code(&forbidden))?;
+    let table =
+        call.handles().cluster.settings().quotas(&call.caller).map_err(|forbidden| forbidden_code(&forbidden))?;
     let mut filter = BTreeMap::new();
     for component in &request.components {
         let kind = component.entity_type.as_str();

@@ -22,7 +22,7 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
             ..Default::default()
         };
     }
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let fenced = |id: NodeId| view::is_fenced(&call, id);
     let nodes = image.nodes.keys().copied().filter(|id| request.include_fenced_brokers || !fenced(*id));
     let brokers = nodes.filter_map(|id| {
@@ -36,7 +36,7 @@ pub(crate) async fn answer(call: Call, request: DescribeClusterRequest) -> Descr
     });
     DescribeClusterResponse {
         endpoint_type: BROKERS,
-        cluster_id: call.rooms().cluster_id().into(),
+        cluster_id: call.handles().cluster_id().into(),
         controller_id: node(call.controller()),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {

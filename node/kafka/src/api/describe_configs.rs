@@ -25,7 +25,7 @@ struct Detail {
 }
 
 pub(crate) async fn answer(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let statics = statics(&call);
     let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
     let describe = |asked: DescribeConfigsResource| {
@@ -51,8 +51,8 @@ fn read_only(name: &'static str, value: Str) -> DescribeConfigsResourceResult {
 
 /// Needs no right, as the addresses in Metadata need none.
 fn admin_address(call: &Call) -> Vec<DescribeConfigsResourceResult> {
-    let rooms = call.rooms();
-    let found = rooms.cluster.nodes().address(rooms.node_id(), ListenerKind::Admin, call.client.via);
+    let handles = call.handles();
+    let found = handles.cluster.nodes().address(handles.node_id(), ListenerKind::Admin, call.client.via);
     let address = |(host, port): (String, u16)| {
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     };
@@ -82,8 +82,8 @@ fn find<'a>(
     statics: &Configs,
     asked: &DescribeConfigsResource,
 ) -> Result<Vec<Described<'a>>, KafkaError> {
-    let rooms = call.rooms();
-    let this = rooms.node_id();
+    let handles = call.handles();
+    let this = handles.node_id();
     match call.authorize(DescribeConfigs, resource(asked.resource_type, asked.resource_name.as_str())?)?.into_inner() {
         ConfigResource::Topic(name) => match image.topic(&name) {
             Some(topic) => Ok(image.configs().describe_topic(topic, Some(this), statics)),
@@ -94,7 +94,7 @@ fn find<'a>(
         }
         ConfigResource::Cluster => Ok(image.configs().describe_broker(None, &Configs::new())),
         ConfigResource::Node(id) if id == this => {
-            let reauth = EffectiveConfigs::describe_reauth(rooms.access.settings().login_lifetime.as_millis());
+            let reauth = EffectiveConfigs::describe_reauth(handles.access.settings().login_lifetime.as_millis());
             let mut described = image.configs().describe_broker(Some(id), statics);
             described.retain(|key| key.name != reauth.name);
             Ok([described, image.configs().describe_hours(id), vec![reauth]].concat())

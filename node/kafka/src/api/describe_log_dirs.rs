@@ -26,9 +26,9 @@ pub(crate) async fn answer(call: Call, request: DescribeLogDirsRequest) -> Descr
     }
 
     let wanted = request.topics.as_deref().map(wanted);
-    let is_cordoned = call.rooms().image().duty(call.rooms().node_id()) == Some(Duty::Leaving);
+    let is_cordoned = call.handles().image().duty(call.handles().node_id()) == Some(Duty::Leaving);
     let result = |dir| DescribeLogDirsResult { is_cordoned, ..describe(dir, wanted.as_ref()) };
-    let results = call.rooms().cluster.replicas().log_dirs().into_iter().map(result).collect();
+    let results = call.handles().cluster.replicas().log_dirs().into_iter().map(result).collect();
     DescribeLogDirsResponse { results, ..Default::default() }
 }
 

@@ -32,7 +32,7 @@ fn describe_topic(call: &Call, asked: &TopicRequest) -> TopicResponse {
 
 fn producers(call: &Call, topic: &Str, index: i32) -> Result<Vec<ProducerState>, KafkaError> {
     let partition = partition_of(call, Read, topic, index)?;
-    let producers = call.rooms().log.producers(*partition).map_err(|error| Verb::Read.refusal(&error))?;
+    let producers = call.handles().log.producers(*partition).map_err(|error| Verb::Read.refusal(&error))?;
     let state = |producer: model::producer::Producer| ProducerState {
         producer_id: producer.id,
         producer_epoch: producer.epoch.into(),

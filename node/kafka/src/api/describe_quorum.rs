@@ -25,7 +25,7 @@ pub(crate) async fn answer(call: Call, request: DescribeQuorumRequest) -> Descri
         return DescribeQuorumResponse { error_code: code.code(), ..Default::default() };
     }
 
-    let quorum = call.rooms().cluster.leaders().quorum(GroupId::CONTROLLER).await;
+    let quorum = call.handles().cluster.leaders().quorum(GroupId::CONTROLLER).await;
     let topics = request.topics.iter().map(|topic| describe_topic(&call, topic, &quorum)).collect();
     let nodes = match &quorum {
         Ok(quorum) if call.version >= NODES_FROM => {
@@ -75,9 +75,9 @@ fn describe(call: &Call, partition_index: i32, quorum: &Quorum) -> PartitionData
 }
 
 fn replica(call: &Call, member: &Member) -> ReplicaState {
-    let heard = member.heard_ms_ago.map(|ago| call.rooms().clock().wall_ms().saturating_sub(offset(ago)));
+    let heard = member.heard_ms_ago.map(|ago| call.handles().clock().wall_ms().saturating_sub(offset(ago)));
     let unknown = i64::from(NONE);
-    let replica_directory_id = match call.rooms().image().nodes.get(&member.node) {
+    let replica_directory_id = match call.handles().image().nodes.get(&member.node) {
         Some(node) if call.version >= NODES_FROM => Uuid::from_parts(0, node.store.0),
         _ => Uuid::ZERO,
     };
@@ -97,7 +97,7 @@ fn address(call: &Call, id: NodeId) -> Option<Node> {
         Some(extra) => (Str::from(extra.name.to_ascii_uppercase()), extra.registered_name()),
         None => (CONTROLLER_LISTENER, ListenerKind::Peer.name().to_owned()),
     };
-    let (host, port) = call.rooms().cluster.nodes().listener_address(id, &registered, call.client.via)?;
+    let (host, port) = call.handles().cluster.nodes().listener_address(id, &registered, call.client.via)?;
     let listener = Listener { name, host: host.into(), port, ..Default::default() };
     Some(Node { node_id: node(id), listeners: vec![listener], ..Default::default() })
 }

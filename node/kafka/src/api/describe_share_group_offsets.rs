@@ -42,8 +42,8 @@ async fn describe(call: &Call, asked: AskedGroup) -> Group {
 }
 
 async fn all(call: &Call, group: &str) -> Result<Vec<Topic>, ShareError> {
-    let offsets = call.rooms().shares.describe_offsets(&call.caller, group, None).await?;
-    let image = call.rooms().image();
+    let offsets = call.handles().shares.describe_offsets(&call.caller, group, None).await?;
+    let image = call.handles().image();
     let topic = |of: &[(PartitionRef, Described)]| Topic {
         topic_name: topic_name(&image, of[0].0.topic),
         topic_id: uuid(of[0].0.topic),
@@ -63,7 +63,7 @@ async fn named(call: &Call, group: &str, asked: &[AskedTopic]) -> Result<Vec<Top
         }
         ids.push(id);
     }
-    let offsets = call.rooms().shares.describe_offsets(&call.caller, group, Some(Vec::from_iter(wanted))).await?;
+    let offsets = call.handles().shares.describe_offsets(&call.caller, group, Some(Vec::from_iter(wanted))).await?;
     let offsets = BTreeMap::from_iter(offsets);
 
     let mut topics = Vec::new();

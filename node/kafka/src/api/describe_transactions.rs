@@ -45,6 +45,6 @@ async fn describe(call: &Call, transactional_id: Str) -> TransactionState {
 
 async fn find(call: &Call, id: &Str) -> Result<TransactionReport, ErrorCode> {
     let id = call.authorize(Describe, TransactionalId(id.as_str()))?;
-    let found = call.rooms().groups.transaction_here(&call.caller, id).await;
+    let found = call.handles().groups.transaction_here(&call.caller, id).await;
     found.map_err(|denied| code(call, &denied.into()))?.ok_or(ErrorCode::TransactionalIdNotFound)
 }

@@ -21,7 +21,7 @@ pub(crate) async fn answer(
         };
     }
 
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let security = image.security();
     let mut names: Vec<String> =
         request.users.into_iter().flatten().map(|user| user.name.as_str().to_owned()).collect();

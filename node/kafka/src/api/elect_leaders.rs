@@ -25,8 +25,8 @@ const AT_ONCE: usize = 16;
 
 pub(crate) async fn answer(call: Call, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let cluster =
-        call.authorize(Alter, call.rooms().cluster.clone()).inspect(|_| call.note_change([Resource::CLUSTER]));
-    let image = call.rooms().image();
+        call.authorize(Alter, call.handles().cluster.clone()).inspect(|_| call.note_change([Resource::CLUSTER]));
+    let image = call.handles().image();
     // When asked for all partitions, Kafka omits those that need no election.
     let all = request.topic_partitions.is_none();
     let asked: Vec<(Str, i32)> = match request.topic_partitions {
@@ -106,7 +106,7 @@ async fn elect(
             .await
             .map(drop)
             .map_err(|unmoved| refusal(&unmoved)),
-        UNCLEAN if call.rooms().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
+        UNCLEAN if call.handles().log.is_led(partition) => Err(ErrorCode::ElectionNotNeeded.into()),
         UNCLEAN => {
             let words = "Unclean leader election is not supported. Electing a leader requires a quorum of replicas.";
             Err(KafkaError::new(ErrorCode::EligibleLeadersNotAvailable, words))

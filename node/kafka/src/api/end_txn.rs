@@ -17,5 +17,5 @@ pub(crate) async fn answer(call: Call, request: EndTxnRequest) -> EndTxnResponse
 async fn end(call: &Call, request: &EndTxnRequest) -> Result<ProducerEpoch, ErrorCode> {
     let producer = producer_call(call, &request.transactional_id, request.producer_id, request.producer_epoch)?;
     let outcome = if request.committed { Outcome::Commit } else { Outcome::Abort };
-    call.rooms().groups.end_transaction(producer, outcome).await.map_err(|error| code(call, &error))
+    call.handles().groups.end_transaction(producer, outcome).await.map_err(|error| code(call, &error))
 }

@@ -101,11 +101,11 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(call.shared.limits.fetch_bytes_max);
     let max_bytes = throttle::fetch_bytes(&call.client.throttle, max_bytes);
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes);
-    let access = &call.rooms().access;
+    let access = &call.handles().access;
     let mut changes = access.changes();
     let mut found = find_all(call, wanted);
     let partitions: Vec<PartitionRef> = found.iter().flatten().map(|partition| **partition).collect();
-    let mut wake = call.rooms().log.wake(&partitions);
+    let mut wake = call.handles().log.wake(&partitions);
     if let Some(reader) = rack_reader(call, request) {
         let _sent_back_if_late = timeout(CATCH_UP_TIMEOUT, catch_up(&reader, wanted, &found)).await;
     }
@@ -147,7 +147,7 @@ async fn fetch(call: &Call, request: &FetchRequest, wanted: &[Wanted]) -> Option
 }
 
 fn rack_reader<'a>(call: &'a Call, request: &'a FetchRequest) -> Option<RackReader<'a>> {
-    RackReader::new(&call.rooms().log, request.rack_id.as_str())
+    RackReader::new(&call.handles().log, request.rack_id.as_str())
 }
 
 async fn catch_up(reader: &RackReader<'_>, wanted: &[Wanted], found: &[Found]) {
@@ -190,7 +190,7 @@ async fn read_all(call: &Call, request: &FetchRequest, wanted: &[Wanted], found:
             Isolation::Committed => answer.aborted_transactions.or(Some(Vec::new())),
             Isolation::Uncommitted => None,
         };
-        round.add(answer, node(call.rooms().node_id()));
+        round.add(answer, node(call.handles().node_id()));
     }
     round
 }
@@ -212,7 +212,7 @@ type Found = Result<Permit<Read, PartitionRef>, ErrorCode>;
 
 /// The partitions as this node knows them.
 fn find_all(call: &Call, wanted: &[Wanted]) -> Vec<Found> {
-    let image = call.rooms().image();
+    let image = call.handles().image();
     wanted.iter().map(|wanted| find(call, &image, &wanted.key)).collect()
 }
 
@@ -247,7 +247,7 @@ async fn read(
     };
     let result = match reader {
         Some(reader) => reader.read(request).await,
-        None => call.rooms().log.read(request).await,
+        None => call.handles().log.read(request).await,
     };
     match result {
         Ok(read) => {
@@ -261,7 +261,7 @@ async fn read(
             let preferred_read_replica = follower.map_or(NONE, node);
             FetchedPartition { preferred_read_replica, ..served(call.version, wanted.key.partition, &read) }
         }
-        Err(error) => refused(wanted.key.partition, &error, round, node(call.rooms().node_id())),
+        Err(error) => refused(wanted.key.partition, &error, round, node(call.handles().node_id())),
     }
 }
 

@@ -56,13 +56,13 @@ async fn find(call: &Call, key: Str, key_type: i8) -> Coordinator {
 
 async fn of_group(call: &Call, group: &str) -> Result<NodeId, KafkaError> {
     call.authorize(Describe, Resource::group(group))?;
-    let found = call.rooms().groups.coordinator(group).await;
+    let found = call.handles().groups.coordinator(group).await;
     found.map_err(|denied| KafkaError::new(code(&denied), denied.to_string()))
 }
 
 async fn of_transaction(call: &Call, id: &str) -> Result<NodeId, KafkaError> {
     let id = call.authorize(Describe, TransactionalId(id))?;
-    call.rooms().groups.transaction_coordinator(id).await.map_err(|error| transactions::refusal(call, &error))
+    call.handles().groups.transaction_coordinator(id).await.map_err(|error| transactions::refusal(call, &error))
 }
 
 fn address(call: &Call, found: NodeId) -> Result<(i32, Str, i32), KafkaError> {

@@ -55,8 +55,8 @@ pub(super) fn who(group: &Str, member: &Str, instance: Option<&Str>, generation:
 
 /// The node's `group.consumer.migration.policy`.
 pub(super) fn migration(call: &Call) -> Migration {
-    let image = call.rooms().image();
-    let value = |key| image.configs().broker_value(key, Some(call.rooms().node_id()));
+    let image = call.handles().image();
+    let value = |key| image.configs().broker_value(key, Some(call.handles().node_id()));
     let policy = value("group.consumer.migration.policy").to_ascii_lowercase();
     let allows = |way: &str| policy == way || policy == "bidirectional";
     let size_max = value("group.max.size").parse().unwrap_or(0);
@@ -105,8 +105,8 @@ pub(super) fn topic_partition(topic: &Topic, index: i32) -> Result<TopicPartitio
 
 /// The node's `offsets.metadata.max.bytes`.
 pub(super) fn metadata_max(call: &Call) -> usize {
-    let image = call.rooms().image();
-    let value = image.configs().broker_value("offsets.metadata.max.bytes", Some(call.rooms().node_id())).parse();
+    let image = call.handles().image();
+    let value = image.configs().broker_value("offsets.metadata.max.bytes", Some(call.handles().node_id())).parse();
     value.unwrap_or(usize::MAX)
 }
 
@@ -146,7 +146,7 @@ impl SentOffset<'_> {
 /// Reads a group that the client may describe.
 pub(super) async fn read<R>(call: &Call, group: &Str, read: impl FnOnce(Option<&Group>) -> R) -> Result<R, ErrorCode> {
     call.authorize(Describe, Resource::group(group.as_str()))?;
-    call.rooms().groups.read_group(group.as_str(), read).await.map_err(|denied| code(&denied))
+    call.handles().groups.read_group(group.as_str(), read).await.map_err(|denied| code(&denied))
 }
 
 /// What the client may do to a group, if it asks.

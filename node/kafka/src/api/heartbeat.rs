@@ -11,9 +11,12 @@ pub(crate) async fn answer(call: Call, request: HeartbeatRequest) -> HeartbeatRe
     let instance = request.group_instance_id.as_ref();
     let who = who(&request.group_id, &request.member_id, instance, request.generation_id);
     let beaten = match who.and_then(|who| call.authorize(Read, who)) {
-        Ok(who) => {
-            call.rooms().groups.group_heartbeat(who).await.map_or_else(|denied| refusal(&denied), |()| ErrorCode::None)
-        }
+        Ok(who) => call
+            .handles()
+            .groups
+            .group_heartbeat(who)
+            .await
+            .map_or_else(|denied| refusal(&denied), |()| ErrorCode::None),
         Err(code) => code,
     };
     HeartbeatResponse { error_code: beaten.code(), ..Default::default() }

@@ -22,7 +22,7 @@ pub(crate) async fn answer(call: Call, request: InitProducerIdRequest) -> InitPr
 }
 
 async fn idempotent(call: &Call) -> Result<ProducerEpoch, ErrorCode> {
-    let cluster = call.authorize(IdempotentWrite, call.rooms().cluster.clone())?;
+    let cluster = call.authorize(IdempotentWrite, call.handles().cluster.clone())?;
     // Clients retry this code here; REQUEST_TIMED_OUT is final for librdkafka.
     let (id, epoch) = cluster.producer_id().await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
     Ok(ProducerEpoch { id, epoch })
@@ -44,5 +44,5 @@ async fn transactional(call: &Call, id: &str, request: &InitProducerIdRequest) -
 
     let timeout_ms = request.transaction_timeout_ms;
     let init = InitProducer { id, timeout_ms, current, connection: call.client.connection };
-    call.rooms().groups.init_producer(init).await.map_err(|error| code(call, &error))
+    call.handles().groups.init_producer(init).await.map_err(|error| code(call, &error))
 }

@@ -22,7 +22,7 @@ const SKIP_FROM: i16 = 9;
 pub(crate) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupResponse {
     let member = request.member_id.clone();
     let joined = match joining(&call, request).and_then(|joining| call.authorize(Read, joining)) {
-        Ok(joining) => call.rooms().groups.join_group(joining).await.map_err(|denied| match &denied {
+        Ok(joining) => call.handles().groups.join_group(joining).await.map_err(|denied| match &denied {
             CoordinatorError::MemberIdRequired(id) => (code(&denied), Str::from(id.clone())),
             _ => (code(&denied), member),
         }),
@@ -42,9 +42,9 @@ pub(crate) async fn answer(call: Call, request: JoinGroupRequest) -> JoinGroupRe
 
 fn joining(call: &Call, request: JoinGroupRequest) -> Result<JoinRequest, ErrorCode> {
     let who = who(&request.group_id, &request.member_id, request.group_instance_id.as_ref(), -1)?;
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let number =
-        |key| image.configs().broker_value(key, Some(call.rooms().node_id())).parse::<i32>().unwrap_or(i32::MAX);
+        |key| image.configs().broker_value(key, Some(call.handles().node_id())).parse::<i32>().unwrap_or(i32::MAX);
     let session = number("group.min.session.timeout.ms")..=number("group.max.session.timeout.ms");
     if !session.contains(&request.session_timeout_ms) {
         return Err(ErrorCode::InvalidSessionTimeout);

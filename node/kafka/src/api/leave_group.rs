@@ -41,7 +41,7 @@ async fn leave(call: &Call, group: &Str, named: &[MemberIdentity]) -> Result<Vec
         return Err(ErrorCode::InvalidGroupId);
     }
     let command = call.authorize(Run, Command::Leave { group: group.to_string(), members })?;
-    match call.rooms().groups.group_command(group.as_str(), command).await {
+    match call.handles().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => {
             Ok(each.into_iter().map(|left| left.map_or_else(refusal, |()| ErrorCode::None)).collect())
         }

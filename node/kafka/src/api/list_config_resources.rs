@@ -33,7 +33,7 @@ pub(crate) async fn answer(call: Call, request: ListConfigResourcesRequest) -> L
 
 /// Groups and subscriptions are listed while they have configs.
 fn resources(call: &Call, kind: i8) -> Vec<ConfigResource> {
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let names: Vec<Str> = match kind {
         TOPIC => image.visible_topics().map(|topic| topic.name.clone().into()).collect(),
         BROKER | BROKER_LOGGER => image.nodes.keys().map(|id| id.to_string().into()).collect(),

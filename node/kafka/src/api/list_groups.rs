@@ -18,7 +18,7 @@ pub(crate) async fn answer(call: Call, request: ListGroupsRequest) -> ListGroups
         });
         groups.map(|(id, group)| listed(id, &group.kind)).collect()
     };
-    match call.rooms().groups.read_shards(list).await {
+    match call.handles().groups.read_shards(list).await {
         Ok(shards) => {
             let sees_all = call.may_describe(Resource::CLUSTER);
             let is_shown =

@@ -68,7 +68,7 @@ async fn find(
     let position = position(asked.timestamp, call.version)?;
     let partition = partition_of(call, Describe, &topic.name, asked.partition_index)?;
     let leader_epoch = epoch(asked.current_leader_epoch);
-    let found = call.rooms().log.list_offset(*partition, position, leader_epoch, isolation).await;
+    let found = call.handles().log.list_offset(*partition, position, leader_epoch, isolation).await;
     found.map_err(|error| Verb::Read.code(&error))
 }
 

@@ -26,7 +26,7 @@ pub(crate) async fn answer(
         };
     }
 
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let topics: Vec<_> = match request.topics {
         None => image.visible_topics().filter_map(|topic| ongoing(topic, |_| true)).collect(),
         Some(asked) => {

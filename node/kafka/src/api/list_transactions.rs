@@ -45,7 +45,8 @@ async fn list(call: &Call, request: &ListTransactionsRequest) -> Result<Vec<Tran
             && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&report.id))
     };
 
-    let reports = call.rooms().groups.transactions_here(&call.caller).await.map_err(|denied| listing_code(&denied))?;
+    let reports =
+        call.handles().groups.transactions_here(&call.caller).await.map_err(|denied| listing_code(&denied))?;
     let listed = |report: TransactionReport| TransactionState {
         transactional_id: report.id.into(),
         producer_id: report.producer_id,

@@ -65,7 +65,7 @@ fn level(op: &ConfigOp) -> Result<Option<LevelFilter>, KafkaError> {
 }
 
 fn check_node(call: &Call, node: &str) -> Result<(), KafkaError> {
-    let this = call.rooms().node_id();
+    let this = call.handles().node_id();
     if node.parse() == Ok(this.0) {
         return Ok(());
     }

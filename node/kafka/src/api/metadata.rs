@@ -46,7 +46,7 @@ pub(crate) async fn answer(call: Call, request: MetadataRequest) -> MetadataResp
     });
     MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(call.rooms().cluster_id().into()),
+        cluster_id: Some(call.handles().cluster_id().into()),
         controller_id: node(call.controller()),
         cluster_authorized_operations: match CLUSTER_OPERATIONS_IN.contains(&call.version) {
             true if request.include_cluster_authorized_operations => call.operations(Resource::CLUSTER),
@@ -135,7 +135,7 @@ fn unknown(call: &Call, asked: MetadataRequestTopic, code: ErrorCode, may_create
         Some(_) if code == ErrorCode::TopicAuthorizationFailed => code,
         Some(name) if check_topic_name(name.as_str()).is_err() => ErrorCode::InvalidTopic,
         Some(name) if may_create => {
-            match call.rooms().cluster.topics().auto_create(&call.caller, name.as_str(), &call.client.topics) {
+            match call.handles().cluster.topics().auto_create(&call.caller, name.as_str(), &call.client.topics) {
                 AutoCreation::Pending => ErrorCode::LeaderNotAvailable,
                 AutoCreation::Forbidden => ErrorCode::TopicAuthorizationFailed,
                 AutoCreation::Refused => ErrorCode::PolicyViolation,

@@ -31,7 +31,7 @@ pub(crate) async fn answer(call: Call, request: OffsetCommitRequest) -> OffsetCo
     let member = member.to_string();
     let instance = instance.map(|instance| instance.to_string());
     let who = Who { group: request.group_id.to_string(), member, instance, generation };
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let metadata_max = metadata_max(&call);
     let mut offsets = Vec::new();
     let may_commit = call.authorize(Read, &who).map(drop);
@@ -82,13 +82,13 @@ fn check(
 
 async fn commit(call: &Call, commit: Commit) -> Result<(), ErrorCode> {
     let group = commit.who.group.clone();
-    match call.rooms().groups.group_command(&group, call.authorize(Run, Command::Commit(commit))?).await {
+    match call.handles().groups.group_command(&group, call.authorize(Run, Command::Commit(commit))?).await {
         Ok(Reply::Done(Ok(()))) => Ok(()),
         Ok(Reply::Done(Err(Code::StaleMemberEpoch))) if call.version < EPOCHS_FROM => {
             Err(ErrorCode::UnsupportedVersion)
         }
         Ok(Reply::Done(Err(Code::IllegalGeneration))) if call.version >= EPOCHS_FROM => {
-            match call.rooms().groups.read_group(&group, |group| group.is_some()).await {
+            match call.handles().groups.read_group(&group, |group| group.is_some()).await {
                 Ok(false) => Err(ErrorCode::GroupIdNotFound),
                 Ok(true) | Err(_) => Err(ErrorCode::IllegalGeneration),
             }

@@ -49,7 +49,7 @@ async fn delete(
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
     let command = call.authorize(Run, Command::DeleteOffsets { group: group.to_string(), topic_partitions })?;
     call.note_change([group]);
-    let each = match call.rooms().groups.group_command(group.as_str(), command).await {
+    let each = match call.handles().groups.group_command(group.as_str(), command).await {
         Ok(Reply::Each(each)) => each,
         Ok(_) => return Err(ErrorCode::UnknownServerError),
         Err(denied) => return Err(code(&denied)),

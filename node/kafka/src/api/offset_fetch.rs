@@ -87,7 +87,7 @@ async fn read(
 ) -> Result<Vec<OffsetFetchResponseTopics>, ErrorCode> {
     let id = asked.group_id.as_str();
     call.authorize(Describe, Resource::group(id))?;
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let read = |group: Option<&Group>, pending: &BTreeSet<TopicPartition>| {
         may_read(group, asked)?;
         let offsets = Offsets { group, unstable: require_stable.then_some(pending) };
@@ -96,7 +96,7 @@ async fn read(
             None => all(call, &image, offsets),
         })
     };
-    call.rooms().groups.read_group_with_pending(id, read).await.map_err(|denied| code(&denied))?
+    call.handles().groups.read_group_with_pending(id, read).await.map_err(|denied| code(&denied))?
 }
 
 async fn fetch(call: &Call, asked: OffsetFetchRequestGroup, require_stable: bool) -> OffsetFetchResponseGroup {

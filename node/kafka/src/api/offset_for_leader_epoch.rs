@@ -35,6 +35,6 @@ async fn answer_partition(call: &Call, topic: &Str, asked: &OffsetForLeaderParti
 
 async fn end(call: &Call, topic: &Str, asked: &OffsetForLeaderPartition) -> Result<(i32, i64), ErrorCode> {
     let partition = partition_of(call, Describe, topic, asked.partition)?;
-    let end = call.rooms().log.epoch_end(*partition, asked.leader_epoch, epoch(asked.current_leader_epoch)).await;
+    let end = call.handles().log.epoch_end(*partition, asked.leader_epoch, epoch(asked.current_leader_epoch)).await;
     end.map_err(|error| Verb::Read.code(&error))
 }

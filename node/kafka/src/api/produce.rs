@@ -51,13 +51,13 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         return Err(Error::Refused("too many partitions of the connection wait for a batch to be sent again"));
     }
     let acks = request.acks;
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let transaction = check_request(&call, &request);
     let headers = producer_headers(&request);
     // A producer of the older protocol of transactions may reuse sequence numbers.
     let may_reuse_sequences = request.transactional_id.is_some() && !transactions::is_v2(&call);
     let timeout = commit_timeout(acks, request.timeout_ms);
-    let mut admission = BatchValidator::new(call.rooms().clock().stamp_ms(), frame_bytes);
+    let mut admission = BatchValidator::new(call.handles().clock().stamp_ms(), frame_bytes);
     if call.version < ZSTD_FROM {
         admission = admission.without_zstd();
     }
@@ -76,7 +76,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
         let records = data.records.unwrap_or_default();
         let request =
             log::ProduceRequest { image: &image, topic, writer: &call.caller, partition: data.index, records, timeout };
-        Ok(call.rooms().log.admit(request, &admission)?)
+        Ok(call.handles().log.admit(request, &admission)?)
     };
     let mut admitted: Vec<_> =
         run_validation(frame_bytes, || request.topic_data.into_iter().map(|topic| admit_topic(topic, admit)).collect());
@@ -111,7 +111,7 @@ pub(crate) fn begin(call: Call, body: Bytes) -> Result<Answer, Error> {
 /// For a request with acks=0, the first topic whose disk quota would reject its batch. The producer would not send that
 /// batch again, so its connection waits instead. Any other error is left to [`begin`].
 pub(crate) fn blocking_topic(call: &Call, body: &Bytes) -> Option<TopicId> {
-    let log = &call.rooms().log;
+    let log = &call.handles().log;
     if !log.disk_quotas().is_any_reached() {
         return None;
     }
@@ -159,7 +159,7 @@ fn append_all(
             Some(transaction) => {
                 transaction.try_append(request).map(Queued::Transactional).map_err(|error| failure(call, error))
             }
-            None => Ok(Queued::Plain(log::append_checking_duplicate(&call.rooms().log, request)?)),
+            None => Ok(Queued::Plain(log::append_checking_duplicate(&call.handles().log, request)?)),
         }
     };
     let mut refusals = call.client.refusals.lock();
@@ -168,7 +168,7 @@ fn append_all(
         let is_known = |batch: &BatchFacts| {
             admitted
                 .as_ref()
-                .is_ok_and(|request| log::knows_producer(&call.rooms().log, request.partition, batch.producer_id))
+                .is_ok_and(|request| log::knows_producer(&call.handles().log, request.partition, batch.producer_id))
         };
         match headers.next() {
             Some(Some(batch)) if !is_known(batch) => refusals.unless_behind_gap(key, batch, || queue(admitted?)),
@@ -238,7 +238,8 @@ fn check_request(call: &Call, request: &ProduceRequest) -> Result<Option<Transac
     }
     let Some(id) = &request.transactional_id else { return Ok(None) };
     let id = call.authorize(Write, TransactionalId(id.as_str()))?;
-    let transaction = call.rooms().groups.transactional_produce(id, call.client.connection, transactions::is_v2(call));
+    let transaction =
+        call.handles().groups.transactional_produce(id, call.client.connection, transactions::is_v2(call));
     transaction.map(Some).map_err(|error| transactions::refusal(call, &error))
 }
 

@@ -94,7 +94,7 @@ fn accept(call: &Call, request: &ShareFetchRequest, named: &Acknowledgements) ->
     for topic in &request.forgotten_topics_data {
         changes.forgotten.extend(topic.partitions.iter().map(|index| partition_by_id(topic.topic_id, *index)));
     }
-    Ok(call.shared.share_sessions.fetch(&call.rooms().shares, call.client.connection, &key, epoch, changes)?)
+    Ok(call.shared.share_sessions.fetch(&call.handles().shares, call.client.connection, &key, epoch, changes)?)
 }
 
 /// Acknowledges, and makes attempts until one is due or the client's time is over. Returns the memory of the last one,

@@ -38,8 +38,8 @@ async fn read(call: &Call, group_id: &Str) -> Result<DescribedGroup, KafkaError>
         return Err(ErrorCode::InvalidGroupId.into());
     }
     let group = call.authorize(Describe, GroupName(group_id.as_str()))?;
-    let image = call.rooms().image();
-    let described = call.rooms().groups.describe_share_group(group, |group| shown(&image, group)).await?;
+    let image = call.handles().image();
+    let described = call.handles().groups.describe_share_group(group, |group| shown(&image, group)).await?;
 
     for name in described.members.iter().flat_map(|member| &member.subscribed_topic_names) {
         call.authorize(Describe, Resource::topic(name.as_str()))?;

@@ -24,8 +24,8 @@ pub(crate) async fn answer(call: Call, request: ShareGroupHeartbeatRequest) -> S
         }
     };
 
-    let image = call.rooms().image();
-    let here = Some(call.rooms().node_id());
+    let image = call.handles().image();
+    let here = Some(call.handles().node_id());
     let interval_ms =
         image.configs().group_value(request.group_id.as_str(), "share.heartbeat.interval.ms", here).parse();
     ShareGroupHeartbeatResponse {
@@ -48,7 +48,7 @@ async fn beat(call: &Call, request: &ShareGroupHeartbeatRequest) -> Result<Beate
         names: request.subscribed_topic_names.clone().map(subscribed),
     };
     let heartbeat = call.authorize(Read, heartbeat)?;
-    Ok(call.rooms().groups.share_heartbeat(heartbeat).await?)
+    Ok(call.handles().groups.share_heartbeat(heartbeat).await?)
 }
 
 /// Kafka's rules for the fields of a heartbeat.

@@ -49,7 +49,7 @@ impl From<ShareError> for KafkaError {
 /// The error of a partition in a ShareFetch or a ShareAcknowledge. Java and librdkafka pass REQUEST_TIMED_OUT on to the
 /// application, so a passing error gets a code of Fetch.
 pub(super) fn partition_refusal(call: &Call, partition: PartitionRef, error: &ShareError) -> KafkaError {
-    let is_known = || call.rooms().image().topic_by_id(partition.topic).is_some_and(|topic| !topic.is_hidden());
+    let is_known = || call.handles().image().topic_by_id(partition.topic).is_some_and(|topic| !topic.is_hidden());
     match error {
         ShareError::Partition(Error::UnknownPartition) if !is_known() => ErrorCode::UnknownTopicId.into(),
         ShareError::Partition(error) => Verb::Read.refusal(error),
@@ -59,7 +59,7 @@ pub(super) fn partition_refusal(call: &Call, partition: PartitionRef, error: &Sh
 
 /// The session of a request, for a client that may read the group.
 pub(super) fn session_key(call: &Call, group: Option<&Str>, member: Option<&Str>) -> Result<SessionKey, KafkaError> {
-    call.rooms().groups.require_share_groups()?;
+    call.handles().groups.require_share_groups()?;
     let checked = |id: Option<&Str>, what: &str, bytes_max: usize| match id {
         Some(id) if (1..=bytes_max).contains(&id.len()) => Ok(id.to_string()),
         _ => Err(KafkaError::new(
@@ -74,7 +74,7 @@ pub(super) fn session_key(call: &Call, group: Option<&Str>, member: Option<&Str>
 
 /// The id of a topic that a request for offsets names.
 pub(super) fn topic_id<A: Action>(call: &Call, action: A, name: &Str) -> Result<TopicId, ErrorCode> {
-    let image = call.rooms().image();
+    let image = call.handles().image();
     topic(call, action, &image, name, Uuid::ZERO).map(|topic| topic.id)
 }
 

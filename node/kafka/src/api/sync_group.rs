@@ -17,7 +17,7 @@ const PROTOCOL_FROM: i16 = 5;
 
 pub(crate) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
     let synced = match sync(&call, request).and_then(|sync| call.authorize(Read, sync)) {
-        Ok(sync) => call.rooms().groups.sync_group(sync).await.map_err(|denied| match denied {
+        Ok(sync) => call.handles().groups.sync_group(sync).await.map_err(|denied| match denied {
             // The join is lost. Clients do not expect "loading" here; this code makes them rejoin.
             CoordinatorError::Loading => ErrorCode::RebalanceInProgress,
             denied => code(&denied),
@@ -28,7 +28,7 @@ pub(crate) async fn answer(call: Call, request: SyncGroupRequest) -> SyncGroupRe
         Ok(SyncResult { protocol_type, protocol, share }) => SyncGroupResponse {
             protocol_type: protocol_type.map(Str::from),
             protocol_name: protocol.map(Str::from),
-            assignment: assignment(&call.rooms().image(), share),
+            assignment: assignment(&call.handles().image(), share),
             ..Default::default()
         },
         Err(code) => SyncGroupResponse { error_code: code.code(), ..Default::default() },
@@ -41,7 +41,7 @@ fn sync(call: &Call, request: SyncGroupRequest) -> Result<Sync, ErrorCode> {
     }
     let instance = request.group_instance_id.as_ref();
     let who = who(&request.group_id, &request.member_id, instance, request.generation_id)?;
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let part = |of: wire::kafka::messages::sync_group::SyncGroupRequestAssignment| Part {
         member: of.member_id.to_string(),
         bytes: of.assignment.to_vec(),

@@ -25,7 +25,7 @@ pub(crate) async fn answer(call: Call, request: TxnOffsetCommitRequest) -> TxnOf
     });
     let may_commit = sender.as_ref().map(drop).map_err(|code| *code);
 
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let metadata_max = groups::metadata_max(&call);
     let mut offsets = Vec::new();
     let mut topics = Vec::new();
@@ -39,7 +39,7 @@ pub(crate) async fn answer(call: Call, request: TxnOffsetCommitRequest) -> TxnOf
     {
         let committed = match call.authorize(Read, Commit { who, offsets }) {
             Ok(commit) => {
-                call.rooms().groups.commit_in_transaction(producer, commit).await.map_err(|error| code(&call, &error))
+                call.handles().groups.commit_in_transaction(producer, commit).await.map_err(|error| code(&call, &error))
             }
             Err(code) => Err(code),
         };

@@ -34,18 +34,18 @@ async fn write(call: &Call, marker: &WritableTxnMarker) -> WritableTxnMarkerResu
 }
 
 async fn abort(call: &Call, marker: &WritableTxnMarker, topic: &Str, index: i32) -> Result<(), ErrorCode> {
-    call.rooms().groups.may_abort(&call.caller).map_err(|_| ErrorCode::ClusterAuthorizationFailed)?;
+    call.handles().groups.may_abort(&call.caller).map_err(|_| ErrorCode::ClusterAuthorizationFailed)?;
     let is_commit = marker.transaction_result;
     if is_commit {
         return Err(ErrorCode::InvalidRequest);
     }
-    let image = call.rooms().image();
+    let image = call.handles().image();
     let found = image.topic(topic.as_str()).filter(|found| found.partition(PartitionIndex(index)).is_some());
     let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
 
     let partition = PartitionRef { topic: found.id, index: PartitionIndex(index) };
     let producer = ProducerEpoch { id: marker.producer_id, epoch: marker.producer_epoch };
-    match call.rooms().groups.abort_in_partition(&call.caller, partition, producer).await {
+    match call.handles().groups.abort_in_partition(&call.caller, partition, producer).await {
         Ok(()) => {
             call.note_change([format!("producer {} in {topic}-{index}", producer.id)]);
             Ok(())

@@ -18,7 +18,7 @@ fn all(client: &Client) -> Vec<Shard> {
     let image = client.shared.image();
     let living = image.nodes.keys().copied().filter(|node| client.shared.is_presumed_alive(*node));
     let address =
-        |node| Some((node, client.shared.rooms.cluster.nodes().address(node, ListenerKind::Redis, client.via)?));
+        |node| Some((node, client.shared.handles.cluster.nodes().address(node, ListenerKind::Redis, client.via)?));
     let mut nodes: Vec<_> = living.filter_map(address).collect();
 
     // A cluster client keeps returning to the owner of a slot, so a node that disconnects its clients gets no slots.
@@ -74,7 +74,7 @@ pub fn nodes(client: &Client) -> Reply {
 
 pub fn info(client: &Client) -> Reply {
     let size = all(client).len();
-    let state = if client.shared.rooms.cluster.health().readiness().ready { "ok" } else { "fail" };
+    let state = if client.shared.handles.cluster.health().readiness().ready { "ok" } else { "fail" };
     let slots = format!("cluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n");
     Reply::Text(format!("cluster_state:{state}\r\n{slots}cluster_known_nodes:{size}\r\ncluster_size:{size}\r\n"))
 }

@@ -131,7 +131,7 @@ impl Scene {
     /// The archive has two points, and its generation does not expire.
     async fn lasting(extras: Extras) -> Self {
         let scene = Self::with(extras).await;
-        scene.node.rooms.archiver.on(&Caller::owner(), Some(EVERY), None).await.unwrap();
+        scene.node.handles.archiver.on(&Caller::owner(), Some(EVERY), None).await.unwrap();
         scene.now().await;
         scene.change(1).await;
         scene
@@ -141,7 +141,7 @@ impl Scene {
         let mut extras = world.extras.clone();
         extras.archive.to = "s3://bucket".parse().ok();
         let node = start_with(Arc::new(world.clone()), Arc::new(world.clone()), extras).await;
-        timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
+        timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
         Self { world, node }
     }
 
@@ -155,15 +155,15 @@ impl Scene {
     }
 
     async fn on(&self) -> Result<(), ArchiverError> {
-        self.node.rooms.archiver.on(&Caller::owner(), Some(EVERY), Some(KEEP)).await
+        self.node.handles.archiver.on(&Caller::owner(), Some(EVERY), Some(KEEP)).await
     }
 
     async fn status(&self) -> ArchiveStatus {
-        self.node.rooms.archiver.status().await
+        self.node.handles.archiver.status().await
     }
 
     async fn now(&self) -> ArchiveStatus {
-        let ticket = self.node.rooms.archiver.now(&Caller::owner()).await.unwrap();
+        let ticket = self.node.handles.archiver.now(&Caller::owner()).await.unwrap();
         for _ in 0..1_000 {
             let status = self.status().await;
             if status.state_of(ticket) == RoundState::Ended {
@@ -175,7 +175,7 @@ impl Scene {
     }
 
     async fn control(&self, command: Command) {
-        self.node.rooms.cluster.metadata().control(Permit::node(command)).await.unwrap();
+        self.node.handles.cluster.metadata().control(Permit::node(command)).await.unwrap();
     }
 
     /// Creates a topic, and makes a point.
@@ -187,7 +187,7 @@ impl Scene {
 
     async fn generations(&self) -> Vec<Generation> {
         let archive = Archive::new(Arc::new(self.world.objects.clone()), None);
-        archive.list(&self.node.rooms.cluster_id()).await.unwrap().generations
+        archive.list(&self.node.handles.cluster_id()).await.unwrap().generations
     }
 
     async fn until(&self, limit: Duration, is_reached: impl Fn(&ArchiveStatus) -> bool) -> ArchiveStatus {
@@ -232,7 +232,7 @@ impl Scene {
 #[tokio::test(start_paused = true)]
 async fn a_quiet_cluster_stays_young_without_points_also_after_a_restart() {
     let scene = Scene::new().await;
-    let archiver = &scene.node.rooms.archiver;
+    let archiver = &scene.node.handles.archiver;
     assert!(matches!(archiver.now(&Caller::owner()).await, Err(ArchiverError::Off)));
     let refused = archiver.on(&Caller::owner(), Some(EVERY / 2), None).await.unwrap_err();
     assert_eq!(refused.to_string(), "every must be from 10s to 36500d");
@@ -259,7 +259,7 @@ async fn a_quiet_cluster_stays_young_without_points_also_after_a_restart() {
 async fn the_schedule_outlasts_off() {
     let scene = Scene::new().await;
     scene.on().await.unwrap();
-    let archiver = &scene.node.rooms.archiver;
+    let archiver = &scene.node.handles.archiver;
     archiver.off(&Caller::owner()).await.unwrap();
     archiver.on(&Caller::owner(), None, None).await.unwrap();
     assert_eq!(scene.status().await.keep_ms, Some(KEEP.as_millis() as u64));
@@ -270,7 +270,7 @@ async fn a_hanging_store_ends_its_round_and_holds_up_neither_clients_nor_a_stop(
     let scene = Scene::new().await;
     scene.world.faults.lock().hanging_packs = u32::MAX;
     scene.on().await.unwrap();
-    timeout(EVERY, use_until_it_serves(scene.node.rooms())).await.unwrap();
+    timeout(EVERY, use_until_it_serves(scene.node.handles())).await.unwrap();
 
     let status = scene.until(4 * EVERY, |status| !status.warnings.is_empty()).await;
     assert!(status.warnings[0].contains("is being retried"), "{status:?}");
@@ -346,7 +346,7 @@ async fn a_folder_that_is_unmounted_in_a_round_is_no_damage_and_is_not_marked_by
     let (status, ()) = tokio::join!(scene.change(2), unmount);
     assert!(status.damage.is_none() && status.error.unwrap().contains("marker"));
 
-    let refused = scene.node.rooms.archiver.on(&Caller::owner(), None, Some(2 * KEEP)).await.unwrap_err();
+    let refused = scene.node.handles.archiver.on(&Caller::owner(), None, Some(2 * KEEP)).await.unwrap_err();
     assert!(refused.to_string().contains("marker"), "{refused}");
     assert_eq!(scene.world.objects.list("").await.unwrap(), []);
 }
@@ -376,7 +376,7 @@ async fn damage_begins_a_generation_and_a_missing_marker_or_a_first_user_stops_t
     assert_eq!(status.last_point, before);
     assert!(scene.on().await.unwrap_err().to_string().contains("archive.key_file"));
 
-    scene.node.rooms.archiver.off(&Caller::owner()).await.unwrap();
+    scene.node.handles.archiver.off(&Caller::owner()).await.unwrap();
     let requests = scene.world.objects.requests();
     sleep(2 * EVERY).await;
     assert_eq!((scene.status().await, scene.world.objects.requests()), (ArchiveStatus::default(), requests));
@@ -418,7 +418,7 @@ async fn points_stay_in_the_old_generation_until_a_requested_one_has_caught_up()
     let old = scene.generations().await[0].name.to_string();
     sleep(2 * EVERY).await;
     scene.world.faults.lock().slow_packs = 1;
-    scene.node.rooms.archiver.renew(&Caller::owner()).await.unwrap();
+    scene.node.handles.archiver.renew(&Caller::owner()).await.unwrap();
 
     // The first change is made during the full copy, and the second while the new generation catches up.
     for number in [2, 3] {
@@ -507,8 +507,8 @@ async fn a_conflicting_history_is_reported_and_stops_pruning_until_it_is_deleted
 #[tokio::test(start_paused = true)]
 async fn a_mirror_keeps_its_gaps_and_its_migration() {
     let scene = Scene::lasting(Extras::default()).await;
-    let rooms = scene.node.rooms();
-    mirror(rooms, "orders").await;
+    let handles = scene.node.handles();
+    mirror(handles, "orders").await;
     assert_eq!(scene.now().await.error, None);
     assert!(scene.newest_point_verifies().await);
 
@@ -519,7 +519,7 @@ async fn a_mirror_keeps_its_gaps_and_its_migration() {
     let point = listing.choose(None, false).unwrap();
     Box::pin(archive.fetch(&listing, point, &folder.0, FetchOptions::default(), &|_| ())).await.unwrap();
 
-    let image = rooms.image();
+    let image = handles.image();
     assert_eq!(folder.controller().unwrap().1.settings.sections.migrations, image.settings.sections.migrations);
     let mut log = folder.replay(image.topic("orders").unwrap().partitions[0].group).unwrap();
     assert!(model::stream::mirror::is_read_only(log.machine().stream()));

@@ -15,7 +15,7 @@ use node_cluster::Judge;
 use node_cluster::access::keep_tokens;
 use node_cluster::bootstrap::Bootstrap;
 use node_cluster::repair::Repairer;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use storage::engine::{Engine, housekeeping};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -33,20 +33,20 @@ const SURVEY_MAX: Duration = Duration::from_secs(10);
 
 /// `stop` is raised when the clients have to go, `peers_stop` after the Raft groups have closed.
 pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, peers_stop: &Stop) -> JoinSet<()> {
-    let Parts { rooms, context, bootstrap, engine, .. } = parts;
-    let Rooms { cluster, queues, .. } = rooms;
+    let Parts { handles, context, bootstrap, engine, .. } = parts;
+    let NodeHandles { cluster, queues, .. } = handles;
     let directory = context.peers.directory();
-    let tasks = &rooms.tasks;
+    let tasks = &handles.tasks;
     let mut running = JoinSet::new();
 
     running.spawn(tasks.endless("peer listener", listener::serve(peer_server(parts), peer, peers_stop.clone())));
     running.spawn(tasks.endless("heartbeats", send_heartbeats(parts)));
     running.spawn(tasks.endless("peers' sync positions", memory::keep(directory.clone(), engine.clone())));
-    running.spawn(tasks.endless("survey", survey(rooms.clone())));
+    running.spawn(tasks.endless("survey", survey(handles.clone())));
     running.spawn(tasks.endless("health log", cluster.health().clone().log_health()));
-    running.spawn(tasks.endless("free space", watch_disk(rooms.clone())));
-    running.spawn(tasks.endless("history", rooms.monitor.clone().keep_history()));
-    running.spawn(tasks.endless("members", follow_members(rooms.clone(), bootstrap.clone(), engine.clone())));
+    running.spawn(tasks.endless("free space", watch_disk(handles.clone())));
+    running.spawn(tasks.endless("history", handles.monitor.clone().keep_history()));
+    running.spawn(tasks.endless("members", follow_members(handles.clone(), bootstrap.clone(), engine.clone())));
     running.spawn(tasks.endless("members' addresses", bootstrap.clone().refresh_members()));
     running.spawn(tasks.endless("topic creation", cluster.topics().clone().create_pending(stop.clone())));
     running.spawn(tasks.endless("replica changes", cluster.reassignments().clone().run()));
@@ -57,40 +57,40 @@ pub(super) fn spawn_tasks(parts: &Parts, peer: Box<dyn Listener>, stop: &Stop, p
     running.spawn(tasks.endless("operations", cluster.operations().clone().run()));
     running.spawn(tasks.endless("queue keeper", queues.clone().keep_queues()));
     running.spawn(tasks.endless("queue history", queues.history().clone().reclaim_when_disk_is_low()));
-    running.spawn(tasks.endless("switches", rooms.access.clone().follow(engine.clone())));
-    running.spawn(tasks.endless("certificate", rooms.access.clone().keep_certificate()));
-    running.spawn(tasks.endless("subject links", rooms.subjects.clone().keep_links()));
-    running.spawn(tasks.endless("archiver", rooms.archiver.clone().keep_archive(stop.clone())));
-    running.spawn(tasks.endless("verdict", judge(rooms.clone(), context.groups.clone(), parts.on_failure)));
-    running.spawn(tasks.endless("disk use", measure_disk_use(rooms.clone())));
-    running.spawn(tasks.endless("disk quotas", measure_disk_quotas(rooms.clone())));
+    running.spawn(tasks.endless("switches", handles.access.clone().follow(engine.clone())));
+    running.spawn(tasks.endless("certificate", handles.access.clone().keep_certificate()));
+    running.spawn(tasks.endless("subject links", handles.subjects.clone().keep_links()));
+    running.spawn(tasks.endless("archiver", handles.archiver.clone().keep_archive(stop.clone())));
+    running.spawn(tasks.endless("verdict", judge(handles.clone(), context.groups.clone(), parts.on_failure)));
+    running.spawn(tasks.endless("disk use", measure_disk_use(handles.clone())));
+    running.spawn(tasks.endless("disk quotas", measure_disk_quotas(handles.clone())));
     running.spawn(tasks.endless("tenants' queue history", queues.history().clone().reclaim_tenant_history()));
-    if !rooms.access.tokens().issuers().is_empty() {
-        running.spawn(tasks.endless("tokens", keep_tokens(rooms.access.clone(), engine.clone())));
+    if !handles.access.tokens().issuers().is_empty() {
+        running.spawn(tasks.endless("tokens", keep_tokens(handles.access.clone(), engine.clone())));
     }
     running
 }
 
-async fn measure_disk_quotas(rooms: Rooms) {
-    rooms.measure_disk_quotas().await;
+async fn measure_disk_quotas(handles: NodeHandles) {
+    handles.measure_disk_quotas().await;
 }
 
-async fn judge(rooms: Rooms, groups: raft::RaftGroups, on_failure: OnFailure) {
-    Judge::new(&rooms, groups).run(on_failure).await;
+async fn judge(handles: NodeHandles, groups: raft::RaftGroups, on_failure: OnFailure) {
+    Judge::new(&handles, groups).run(on_failure).await;
 }
 
 fn peer_server(parts: &Parts) -> Arc<Server> {
-    let Parts { rooms, context, bootstrap, .. } = parts;
+    let Parts { handles, context, bootstrap, .. } = parts;
     let services: Arc<dyn listener::Services> = Arc::new(NodeServices {
         boot: context.boot,
         groups: context.groups.clone(),
         router: context.router.clone(),
-        rooms: rooms.clone(),
+        handles: handles.clone(),
         bootstrap: bootstrap.clone(),
     });
     context.peers.set_own_services(&services);
 
-    let budget_bytes = rooms.config().limits.peer_append_bytes;
+    let budget_bytes = handles.config().limits.peer_append_bytes;
     Arc::new(Server {
         directory: context.peers.directory().clone(),
         services,
@@ -104,34 +104,34 @@ fn peer_server(parts: &Parts) -> Arc<Server> {
 }
 
 fn send_heartbeats(parts: &Parts) -> impl Future<Output = ()> + Send + use<> {
-    let rooms = parts.rooms.clone();
+    let handles = parts.handles.clone();
     let closed = parts.closed.clone();
 
     async move {
-        let directory = rooms.peers.directory();
+        let directory = handles.peers.directory();
         let now = || Heartbeat {
             boot: directory.boot(),
             hears: None,
             synced: directory.synced(),
-            image_version: rooms.image().version,
-            disk_ok: closed.borrow().is_none() && !rooms.is_disk_low(),
-            stopping: rooms.is_stopping(),
+            image_version: handles.image().version,
+            disk_ok: closed.borrow().is_none() && !handles.is_disk_low(),
+            stopping: handles.is_stopping(),
             leads: None,
             wall_ms: None,
         };
-        let every = rooms.config().raft.node_heartbeat;
-        let disk_space = || rooms.disk_space();
-        heartbeat::run(rooms.peers.clone(), rooms.router.clone(), rooms.clock(), every, now, disk_space).await;
+        let every = handles.config().raft.node_heartbeat;
+        let disk_space = || handles.disk_space();
+        heartbeat::run(handles.peers.clone(), handles.router.clone(), handles.clock(), every, now, disk_space).await;
     }
 }
 
 /// Follows the image for members, their addresses, the storage level and the archive's settings.
-async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>, engine: Arc<dyn Engine>) {
-    let directory = rooms.peers.directory();
-    let mut image = rooms.image_watch();
+async fn follow_members(handles: NodeHandles, bootstrap: Arc<Bootstrap>, engine: Arc<dyn Engine>) {
+    let directory = handles.peers.directory();
+    let mut image = handles.image_watch();
     loop {
         let now = image.borrow_and_update().clone();
-        rooms.archiver.follow(&now);
+        handles.archiver.follow(&now);
         directory.retire(now.retired.clone());
         // An image from before this directory's registration is older than the members that the node got on joining.
         let is_registered = now.nodes.get(&directory.node()).is_some_and(|me| me.store == directory.store());
@@ -154,37 +154,37 @@ async fn follow_members(rooms: Rooms, bootstrap: Arc<Bootstrap>, engine: Arc<dyn
 }
 
 /// Updates the in-sync replicas and the polled gauges. With thousands of partitions that is slow, and runs less often.
-async fn survey(rooms: Rooms) {
+async fn survey(handles: NodeHandles) {
     let mut took = Duration::ZERO;
     loop {
         sleep((took * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
 
         let began = Instant::now();
-        rooms.cluster.replicas().update_in_sync();
-        rooms.cluster.connections().sample();
-        rooms.metrics().raft.quarantined.set(rooms.cluster.replicas().count_quarantined());
-        rooms.metrics().raft.outgrown.set(rooms.cluster.replicas().count_outgrown());
-        rooms.metrics().raft.under_replicated.set(rooms.cluster.replicas().count_under_replicated());
-        rooms.groups.check_open_rows();
-        rooms.shares.sweep();
-        rooms.shares.open_unfetched();
+        handles.cluster.replicas().update_in_sync();
+        handles.cluster.connections().sample();
+        handles.metrics().raft.quarantined.set(handles.cluster.replicas().count_quarantined());
+        handles.metrics().raft.outgrown.set(handles.cluster.replicas().count_outgrown());
+        handles.metrics().raft.under_replicated.set(handles.cluster.replicas().count_under_replicated());
+        handles.groups.check_open_rows();
+        handles.shares.sweep();
+        handles.shares.open_unfetched();
         took = began.elapsed();
     }
 }
 
 /// Measures the size of the store, apart from the survey, because a hung disk blocks the measurement.
-async fn measure_disk_use(rooms: Rooms) {
+async fn measure_disk_use(handles: NodeHandles) {
     loop {
         let began = Instant::now();
-        rooms.measure_disk_use().await;
+        handles.measure_disk_use().await;
         sleep((began.elapsed() * SURVEY_REST).clamp(SURVEY, SURVEY_MAX)).await;
     }
 }
 
 /// Checks the free space at a fixed rate, apart from the survey, because a disk can fill in seconds.
-async fn watch_disk(rooms: Rooms) {
+async fn watch_disk(handles: NodeHandles) {
     loop {
         sleep(SURVEY).await;
-        rooms.check_free_space();
+        handles.check_free_space();
     }
 }

@@ -8,7 +8,7 @@ use futures::{FutureExt, TryFutureExt};
 use node_base::config::{Config, ExtraListener, Extras};
 use node_base::seams::{Listener, Net, Stop, Stream};
 use node_cluster::listening::Budget;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use node_services::{DoorContext, Doors};
 use tokio::task::JoinSet;
 
@@ -118,7 +118,7 @@ async fn bind_one(
 pub(super) fn serve(
     doors: Doors,
     listeners: ClientListeners,
-    rooms: &Rooms,
+    handles: &NodeHandles,
     extras: &Extras,
     stop: &Stop,
 ) -> JoinSet<()> {
@@ -131,11 +131,11 @@ pub(super) fn serve(
         ("amqp listener", doors.amqp, listeners.amqp),
     ] {
         let (Some(door), Some(listener)) = (door, listener) else { continue };
-        let bytes = rooms.config().limits.request_memory_bytes;
-        let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(rooms.fairness.clone());
+        let bytes = handles.config().limits.request_memory_bytes;
+        let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(handles.fairness.clone());
         let context =
-            DoorContext { rooms: rooms.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
-        serving.spawn(rooms.tasks.endless(name, door(context)));
+            DoorContext { handles: handles.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
+        serving.spawn(handles.tasks.endless(name, door(context)));
     }
     serving
 }

@@ -32,7 +32,7 @@ pub(super) async fn live(parts: Parts, tree: Arc<Mutex<Option<Tree>>>, stop: Sto
     // The error goes first: `Node::failed` looks for it when the failure wakes it.
     let reason = error.to_string();
     let _node_is_gone = report.send(error);
-    parts.rooms.tasks.fail(reason);
+    parts.handles.tasks.fail(reason);
 }
 
 /// Marks the data directory as unusable, and returns the error with which the node stops.
@@ -51,20 +51,20 @@ async fn store_failure(parts: &Parts) -> Error {
 }
 
 async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<(), Error> {
-    let Parts { rooms, context, bootstrap, .. } = parts;
-    let tasks = &rooms.tasks;
+    let Parts { handles, context, bootstrap, .. } = parts;
+    let tasks = &handles.tasks;
 
     let roster = bootstrap.settle().await.map_err(|error| Error::Bootstrap(error.to_string()))?;
     tokio::spawn(tasks.finite("founding", until(stop.clone(), bootstrap.clone().tell_founders(roster.clone()))));
-    tokio::spawn(tasks.endless("compaction", until(stop.clone(), rooms.log.clone().compact())));
+    tokio::spawn(tasks.endless("compaction", until(stop.clone(), handles.log.clone().compact())));
 
-    let started = Tree::start(context.clone(), roster.start(), rooms.config().storage.retention_check).await;
+    let started = Tree::start(context.clone(), roster.start(), handles.config().storage.retention_check).await;
     let started = started.map_err(|error| Error::Internal(format!("cannot start the controller replica: {error}")))?;
     *tree.lock().await = Some(started);
 
     register(parts, &roster).await;
     if !roster.founders.is_empty() {
-        let raising = rooms.cluster.metadata().clone().begin_storage(context.peers.directory().storage());
+        let raising = handles.cluster.metadata().clone().begin_storage(context.peers.directory().storage());
         tokio::spawn(tasks.finite("first storage level", until(stop.clone(), raising)));
     }
     Ok(())
@@ -72,19 +72,19 @@ async fn join(parts: &Parts, tree: &Mutex<Option<Tree>>, stop: &Stop) -> Result<
 
 /// Registers this node with the controller, retrying until the controller answers.
 async fn register(parts: &Parts, roster: &Roster) {
-    let Parts { rooms, bootstrap, membership, .. } = parts;
+    let Parts { handles, bootstrap, membership, .. } = parts;
 
     let founders = u32::try_from(roster.founders.len()).unwrap_or(u32::MAX);
     let found = Command::Found { cluster_id: roster.cluster.clone(), founders };
-    while founders > 0 && rooms.image().cluster_id.is_empty() {
-        if let Err(error) = rooms.cluster.metadata().control(Permit::node(found.clone())).await {
+    while founders > 0 && handles.image().cluster_id.is_empty() {
+        if let Err(error) = handles.cluster.metadata().control(Permit::node(found.clone())).await {
             tracing::debug!(%error, "cannot set the cluster id yet; retrying");
             sleep(REGISTER_RETRY).await;
         }
     }
 
     let reply = loop {
-        match rooms.cluster.metadata().control(Permit::node(Command::RegisterNode(bootstrap.registration()))).await {
+        match handles.cluster.metadata().control(Permit::node(Command::RegisterNode(bootstrap.registration()))).await {
             Ok(reply) => break reply,
             Err(error) => tracing::debug!(%error, "this node is not registered yet"),
         }
@@ -98,18 +98,18 @@ async fn register(parts: &Parts, roster: &Roster) {
 
     // The node serves no client before the cluster has adopted the initial credentials. The administrator already has
     // the password, and clients take a rejected password as final.
-    let is_forming = founders > 0 && !rooms.image().settings.has(Level::V4);
-    if is_forming && !rooms.access.settings().initial_credentials.is_empty() {
-        Box::pin(rooms.cluster.metadata().clone().begin_storage(rooms.peers.directory().storage())).await;
+    let is_forming = founders > 0 && !handles.image().settings.has(Level::V4);
+    if is_forming && !handles.access.settings().initial_credentials.is_empty() {
+        Box::pin(handles.cluster.metadata().clone().begin_storage(handles.peers.directory().storage())).await;
     }
 
     // A member serves clients and stamps their records, which a slow clock would make look old.
-    if rooms.image().nodes.len() > 1 {
-        rooms.peers.first_heartbeat(Duration::ZERO).await;
+    if handles.image().nodes.len() > 1 {
+        handles.peers.first_heartbeat(Duration::ZERO).await;
     }
 
     tracing::info!(cluster = roster.cluster, "this node is a member of the cluster");
-    if rooms.config().seeds.is_empty() && rooms.image().nodes.len() > 1 {
+    if handles.config().seeds.is_empty() && handles.image().nodes.len() > 1 {
         tracing::warn!(
             "no `seeds` are configured: if this node loses its data directory, it will bootstrap a separate cluster \
              instead of rejoining this one"

@@ -10,11 +10,11 @@ use node_base::seams::Clock;
 use node_cluster::access::{Caller, Permit};
 use node_cluster::log::AppendRequest;
 use node_delivery::mirrors::{MirrorError, MirrorStep, PlacedBatch};
+use node_services::handles::NodeHandles;
 use node_services::migrations::{
     self, JoiningTopic, Migration, MigrationAction, MigrationError, MigrationSource, NoteChange, PartitionStep,
     ProgressRequest, RunReport, Side, StepResult,
 };
-use node_services::rooms::Rooms;
 use storage::engine::sim::SimDisk;
 use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
@@ -30,12 +30,12 @@ pub(super) const END: i64 = START + 10;
 const ABORT: MigrationAction = MigrationAction::Abort { topics: None };
 const FINISH: MigrationAction = MigrationAction::Finish { force: false };
 
-async fn act(rooms: &Rooms, action: MigrationAction) -> Result<Option<Migration>, MigrationError> {
-    Box::pin(migrations::change(&rooms.cluster, &Caller::owner(), NAME, action.into())).await
+async fn act(handles: &NodeHandles, action: MigrationAction) -> Result<Option<Migration>, MigrationError> {
+    Box::pin(migrations::change(&handles.cluster, &Caller::owner(), NAME, action.into())).await
 }
 
-async fn assert_refused(rooms: &Rooms, action: MigrationAction, reason: &str) {
-    let result = act(rooms, action).await;
+async fn assert_refused(handles: &NodeHandles, action: MigrationAction, reason: &str) {
+    let result = act(handles, action).await;
     assert!(matches!(&result, Err(MigrationError::Refused(text)) if text.contains(reason)), "{result:?}");
 }
 
@@ -52,176 +52,176 @@ fn decide(topics: &[&str], side: Side) -> MigrationAction {
     MigrationAction::Decide { topics, groups: vec!["billing".to_owned()], side, copies_back: true }
 }
 
-fn record(rooms: &Rooms) -> Migration {
-    Migration::clone(&rooms.image().settings.sections.migrations[NAME])
+fn record(handles: &NodeHandles) -> Migration {
+    Migration::clone(&handles.image().settings.sections.migrations[NAME])
 }
 
-async fn step(rooms: &Rooms, topic: &str, partition: i32, step: MirrorStep) -> StepResult {
+async fn step(handles: &NodeHandles, topic: &str, partition: i32, step: MirrorStep) -> StepResult {
     let body = migrations::encode_steps(&[PartitionStep { topic: topic.to_owned(), partition, step }]);
     let steps = migrations::decode_steps(&body).unwrap();
-    Box::pin(migrations::steps(&rooms.cluster, &Caller::owner(), NAME, steps)).await.unwrap().remove(0)
+    Box::pin(migrations::steps(&handles.cluster, &Caller::owner(), NAME, steps)).await.unwrap().remove(0)
 }
 
-async fn change(rooms: &Rooms, topic: &str, change: MirrorChange) -> StepResult {
-    step(rooms, topic, 0, MirrorStep::Change { epoch: record(rooms).epoch, change }).await
+async fn change(handles: &NodeHandles, topic: &str, change: MirrorChange) -> StepResult {
+    step(handles, topic, 0, MirrorStep::Change { epoch: record(handles).epoch, change }).await
 }
 
-async fn progress(rooms: &Rooms, request: ProgressRequest) -> Result<(), MigrationError> {
-    Box::pin(migrations::progress(&rooms.cluster, &Caller::owner(), NAME, request)).await
+async fn progress(handles: &NodeHandles, request: ProgressRequest) -> Result<(), MigrationError> {
+    Box::pin(migrations::progress(&handles.cluster, &Caller::owner(), NAME, request)).await
 }
 
-async fn report(rooms: &Rooms, report: RunReport) {
-    progress(rooms, ProgressRequest { report: Some(report), ..ProgressRequest::default() }).await.unwrap();
+async fn report(handles: &NodeHandles, report: RunReport) {
+    progress(handles, ProgressRequest { report: Some(report), ..ProgressRequest::default() }).await.unwrap();
 }
 
-async fn findings(rooms: &Rooms) -> Vec<&'static str> {
-    let findings = Box::pin(rooms.monitor.health()).await;
+async fn findings(handles: &NodeHandles) -> Vec<&'static str> {
+    let findings = Box::pin(handles.monitor.health()).await;
     findings.iter().filter_map(|finding| finding.kind().name.strip_prefix("migration_")).collect()
 }
 
-fn batch(rooms: &Rooms, offset: i64) -> PlacedBatch {
+fn batch(handles: &NodeHandles, offset: i64) -> PlacedBatch {
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.push(rooms.clock().wall_ms(), None, Some(b"order"));
+    builder.push(handles.clock().wall_ms(), None, Some(b"order"));
     let bytes = Batch::take(&mut builder.build().unwrap()).unwrap().placed(offset, 0);
     PlacedBatch { bytes, ..PlacedBatch::default() }
 }
 
 /// Returns whether the topic accepts a client's record.
-async fn write(rooms: &Rooms, topic: &str, index: i32) -> bool {
-    let partition = PartitionRef { topic: rooms.image().topic(topic).unwrap().id, index: PartitionIndex(index) };
-    let batches = vec![batch(rooms, 0).bytes];
-    rooms.log.append(AppendRequest { partition, batches, begin: None, timeout: Duration::from_secs(3) }).await.is_ok()
+async fn write(handles: &NodeHandles, topic: &str, index: i32) -> bool {
+    let partition = PartitionRef { topic: handles.image().topic(topic).unwrap().id, index: PartitionIndex(index) };
+    let batches = vec![batch(handles, 0).bytes];
+    handles.log.append(AppendRequest { partition, batches, begin: None, timeout: Duration::from_secs(3) }).await.is_ok()
 }
 
-async fn create(rooms: &Rooms, topic: &str) {
+async fn create(handles: &NodeHandles, topic: &str) {
     let new = NewTopic { partitions: 1, ..NewTopic::named(topic, TopicId([topic.as_bytes()[0]; 16])) };
-    rooms.cluster.topics().create(&Caller::owner(), new, false).await.unwrap();
+    handles.cluster.topics().create(&Caller::owner(), new, false).await.unwrap();
     settle().await;
 }
 
-async fn add_partition(rooms: &Rooms, topic: &str) {
+async fn add_partition(handles: &NodeHandles, topic: &str) {
     let topics = vec![MorePartitions { topic: topic.to_owned(), count: 2, assignments: None }];
     let more = Command::CreatePartitions(CreatePartitions { topics, validate_only: false });
-    rooms.cluster.metadata().control(Permit::node(more)).await.unwrap();
+    handles.cluster.metadata().control(Permit::node(more)).await.unwrap();
     settle().await;
 }
 
-pub(super) async fn mirror(rooms: &Rooms, topic: &str) {
-    let epoch = act(rooms, start("kafka://old:9092", "one")).await.unwrap().unwrap().epoch;
-    create(rooms, topic).await;
-    act(rooms, add(topic)).await.unwrap();
-    change(rooms, topic, MirrorChange::Trim { before: START }).await.unwrap();
-    let batches = OFFSETS.map(|offset| batch(rooms, offset)).to_vec();
-    step(rooms, topic, 0, MirrorStep::Append { epoch, from: START, to: END, batches }).await.unwrap();
+pub(super) async fn mirror(handles: &NodeHandles, topic: &str) {
+    let epoch = act(handles, start("kafka://old:9092", "one")).await.unwrap().unwrap().epoch;
+    create(handles, topic).await;
+    act(handles, add(topic)).await.unwrap();
+    change(handles, topic, MirrorChange::Trim { before: START }).await.unwrap();
+    let batches = OFFSETS.map(|offset| batch(handles, offset)).to_vec();
+    step(handles, topic, 0, MirrorStep::Append { epoch, from: START, to: END, batches }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_set_moves_as_a_whole_and_is_deleted_only_after_a_complete_rollback() {
     let node = serving(SimDisk::new(1)).await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let set = ["a", "b"];
-    mirror(rooms, "a").await;
-    mirror(rooms, "b").await;
-    change(rooms, "a", MirrorChange::Verified(END)).await.unwrap();
-    assert_refused(rooms, decide(&set, Side::Flotilla), "not verified").await;
-    assert_refused(rooms, FINISH, "read-only").await;
-    assert!(!write(rooms, "a", 0).await);
+    mirror(handles, "a").await;
+    mirror(handles, "b").await;
+    change(handles, "a", MirrorChange::Verified(END)).await.unwrap();
+    assert_refused(handles, decide(&set, Side::Flotilla), "not verified").await;
+    assert_refused(handles, FINISH, "read-only").await;
+    assert!(!write(handles, "a", 0).await);
     settle().await;
-    assert_eq!(findings(rooms).await, ["writes_refused", "running"]);
-    assert_eq!(record(rooms).group_side("billing"), Side::Source);
+    assert_eq!(findings(handles).await, ["writes_refused", "running"]);
+    assert_eq!(record(handles).group_side("billing"), Side::Source);
 
-    change(rooms, "b", MirrorChange::Verified(END)).await.unwrap();
+    change(handles, "b", MirrorChange::Verified(END)).await.unwrap();
     for _repeated in 0..2 {
-        act(rooms, decide(&set, Side::Flotilla)).await.unwrap();
-        assert!(write(rooms, "a", 0).await);
+        act(handles, decide(&set, Side::Flotilla)).await.unwrap();
+        assert!(write(handles, "a", 0).await);
     }
-    assert_refused(rooms, ABORT, "was writable").await;
-    assert_refused(rooms, decide(&set, Side::Source), "cannot go").await;
+    assert_refused(handles, ABORT, "was writable").await;
+    assert_refused(handles, decide(&set, Side::Source), "cannot go").await;
 
-    act(rooms, decide(&set, Side::Returning)).await.unwrap();
-    assert!(!write(rooms, "a", 0).await);
-    change(rooms, "a", MirrorChange::CopiedBack(END + 1)).await.unwrap();
-    assert_refused(rooms, decide(&set, Side::Returned), "not been copied back").await;
-    assert_refused(rooms, ABORT, "was writable").await;
+    act(handles, decide(&set, Side::Returning)).await.unwrap();
+    assert!(!write(handles, "a", 0).await);
+    change(handles, "a", MirrorChange::CopiedBack(END + 1)).await.unwrap();
+    assert_refused(handles, decide(&set, Side::Returned), "not been copied back").await;
+    assert_refused(handles, ABORT, "was writable").await;
 
-    change(rooms, "a", MirrorChange::CopiedBack(END + 2)).await.unwrap();
-    act(rooms, decide(&set, Side::Returned)).await.unwrap();
-    assert_refused(rooms, decide(&set, Side::Flotilla), "cannot go").await;
-    assert_eq!(act(rooms, ABORT).await.unwrap(), None);
-    assert!(rooms.image().topic("a").is_none() && rooms.image().topic("jobs").is_some());
+    change(handles, "a", MirrorChange::CopiedBack(END + 2)).await.unwrap();
+    act(handles, decide(&set, Side::Returned)).await.unwrap();
+    assert_refused(handles, decide(&set, Side::Flotilla), "cannot go").await;
+    assert_eq!(act(handles, ABORT).await.unwrap(), None);
+    assert!(handles.image().topic("a").is_none() && handles.image().topic("jobs").is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_partition_is_held_and_a_finished_topic_cannot_be_mirrored_again() {
     let node = serving(SimDisk::new(1)).await;
-    let rooms = node.rooms();
-    mirror(rooms, "a").await;
-    change(rooms, "a", MirrorChange::Verified(END)).await.unwrap();
-    act(rooms, decide(&["a"], Side::Flotilla)).await.unwrap();
+    let handles = node.handles();
+    mirror(handles, "a").await;
+    change(handles, "a", MirrorChange::Verified(END)).await.unwrap();
+    act(handles, decide(&["a"], Side::Flotilla)).await.unwrap();
 
-    add_partition(rooms, "a").await;
-    act(rooms, MigrationAction::Align).await.unwrap();
-    let added = step(rooms, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap();
+    add_partition(handles, "a").await;
+    act(handles, MigrationAction::Align).await.unwrap();
+    let added = step(handles, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap();
     assert_eq!((added.phase, added.copied_back), (MirrorPhase::Open, Some(0)));
 
-    assert_eq!(act(rooms, FINISH).await.unwrap(), None);
-    assert!(findings(rooms).await.is_empty());
-    act(rooms, start("kafka://old:9092", "two")).await.unwrap();
-    assert_refused(rooms, add("a"), "never had a record").await;
-    act(rooms, ABORT).await.unwrap();
-    assert!(write(rooms, "a", 0).await);
+    assert_eq!(act(handles, FINISH).await.unwrap(), None);
+    assert!(findings(handles).await.is_empty());
+    act(handles, start("kafka://old:9092", "two")).await.unwrap();
+    assert_refused(handles, add("a"), "never had a record").await;
+    act(handles, ABORT).await.unwrap();
+    assert!(write(handles, "a", 0).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_partition_of_a_mirror_rejects_writes_from_the_start() {
     let node = serving(SimDisk::new(1)).await;
-    let rooms = node.rooms();
-    mirror(rooms, "a").await;
-    add_partition(rooms, "a").await;
-    assert!(!write(rooms, "a", 1).await);
+    let handles = node.handles();
+    mirror(handles, "a").await;
+    add_partition(handles, "a").await;
+    assert!(!write(handles, "a", 1).await);
 
-    act(rooms, MigrationAction::Align).await.unwrap();
-    assert_eq!(step(rooms, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap().phase, MirrorPhase::Copying);
+    act(handles, MigrationAction::Align).await.unwrap();
+    assert_eq!(step(handles, "a", 1, MirrorStep::Status).await.unwrap().mirror.unwrap().phase, MirrorPhase::Copying);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_older_run_another_source_and_a_stale_note_change_nothing() {
     let node = serving(SimDisk::new(1)).await;
-    let rooms = node.rooms();
-    mirror(rooms, "a").await;
-    let older = record(rooms).epoch;
-    let before = act(rooms, start("kafka://other:9092", "one")).await.unwrap().unwrap();
+    let handles = node.handles();
+    mirror(handles, "a").await;
+    let older = record(handles).epoch;
+    let before = act(handles, start("kafka://other:9092", "one")).await.unwrap().unwrap();
 
-    assert_refused(rooms, start("kafka://old:9092", "two"), "original source").await;
-    assert_refused(rooms, start("kafka://ann:secret@old:9092", "one"), "credentials").await;
-    assert!(matches!(change(rooms, "a", MirrorChange::Release).await, Err(MirrorError::Unsupported(_))));
-    let late = step(rooms, "a", 0, MirrorStep::Append { epoch: older, from: END, to: END + 1, batches: Vec::new() });
+    assert_refused(handles, start("kafka://old:9092", "two"), "original source").await;
+    assert_refused(handles, start("kafka://ann:secret@old:9092", "one"), "credentials").await;
+    assert!(matches!(change(handles, "a", MirrorChange::Release).await, Err(MirrorError::Unsupported(_))));
+    let late = step(handles, "a", 0, MirrorStep::Append { epoch: older, from: END, to: END + 1, batches: Vec::new() });
     assert_eq!(late.await, Err(MirrorError::Refused(MirrorRefusal::Fenced { epoch: before.epoch })));
 
     let notes = vec![NoteChange::set("x", Some("1".to_owned())), NoteChange::swap("y", Some("1".to_owned()), None)];
     let stale = ProgressRequest { notes, ..ProgressRequest::default() };
-    assert!(matches!(progress(rooms, stale.clone()).await, Err(MigrationError::Conflict(_))));
+    assert!(matches!(progress(handles, stale.clone()).await, Err(MigrationError::Conflict(_))));
     let fenced = ProgressRequest { epoch: Some(older), ..stale };
-    assert!(matches!(progress(rooms, fenced).await, Err(MigrationError::Fenced(_))));
-    assert_eq!(record(rooms), before);
+    assert!(matches!(progress(handles, fenced).await, Err(MigrationError::Fenced(_))));
+    assert_eq!(record(handles), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_lag_is_unknown_without_a_recent_report() {
     let node = serving_with(SimDisk::new(1), Arc::new(PausedClock(Instant::now()))).await;
-    let rooms = node.rooms();
+    let handles = node.handles();
     let shows_lag = async || {
-        Box::pin(rooms.monitor.show_health()).await;
-        rooms.metrics().encode().contains("\nflotilla_migration_copy_back_lag{")
+        Box::pin(handles.monitor.show_health()).await;
+        handles.metrics().encode().contains("\nflotilla_migration_copy_back_lag{")
     };
-    mirror(rooms, "a").await;
+    mirror(handles, "a").await;
     let problems = vec!["the source was truncated".to_owned()];
-    report(rooms, RunReport { lag_back: Some(3), problems, ..RunReport::default() }).await;
-    assert_eq!(findings(rooms).await, ["stopped", "running"]);
+    report(handles, RunReport { lag_back: Some(3), problems, ..RunReport::default() }).await;
+    assert_eq!(findings(handles).await, ["stopped", "running"]);
     assert!(shows_lag().await);
 
     sleep(Duration::from_secs(31)).await;
-    assert_eq!(findings(rooms).await, ["stopped", "unattended"]);
+    assert_eq!(findings(handles).await, ["stopped", "unattended"]);
     assert!(!shows_lag().await);
 }
 

@@ -16,7 +16,7 @@ use node_base::tasks::Tasks;
 use node_base::{Base, Context, Membership, alarm_bytes};
 use node_cluster::access::{Access, Verifier};
 use node_cluster::bootstrap::Bootstrap;
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use tokio::sync::{Semaphore, watch};
 
 use super::{Addresses, Error};
@@ -36,7 +36,7 @@ pub(super) struct Store {
 
 /// What the tasks of a node work with.
 pub(super) struct Parts {
-    pub rooms: Rooms,
+    pub handles: NodeHandles,
     pub context: Arc<Context>,
     pub bootstrap: Arc<Bootstrap>,
     pub engine: Arc<dyn storage::Engine>,
@@ -90,7 +90,7 @@ pub(super) fn connect_peers(
     Ok(Arc::new(Peers::new(Arc::new(directory), seams.net.clone(), tasks.clone(), stop.clone())))
 }
 
-pub(super) fn build_rooms(
+pub(super) fn build_handles(
     config: Config,
     extras: Extras,
     seams: &Seams,
@@ -154,10 +154,11 @@ pub(super) fn build_rooms(
     security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
     let verifier = Verifier::load(extras.oauth, seams.engine.issuer_client(), engine.as_ref())?;
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?, verifier)?;
-    let rooms = Rooms::new(base, &context, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
+    let handles =
+        NodeHandles::new(base, &context, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
 
     let bootstrap =
         Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);
-    bootstrap.attach(rooms.cluster.clone());
-    Ok(Parts { rooms, context, bootstrap, engine, closed, membership, on_failure: extras.on_failure })
+    bootstrap.attach(handles.cluster.clone());
+    Ok(Parts { handles, context, bootstrap, engine, closed, membership, on_failure: extras.on_failure })
 }

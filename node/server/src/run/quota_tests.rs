@@ -10,15 +10,15 @@ use node_base::metrics::ListenerLabel;
 use node_base::seams::Stream;
 use node_cluster::LimitReached;
 use node_cluster::access::{Caller, Permit, Principal, Rate};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use storage::engine::sim::SimDisk;
 use tokio::time::Instant;
 
 use super::tests::{serving, settle};
 
-async fn set(rooms: &Rooms, entity: QuotaEntity, key: &str, value: f64) {
+async fn set(handles: &NodeHandles, entity: QuotaEntity, key: &str, value: f64) {
     let change = QuotaChange::new(entity, [(key, Some(value))]).unwrap();
-    rooms.cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
+    handles.cluster.settings().change_quota(&Caller::owner(), change).await.unwrap();
     settle().await;
 }
 
@@ -29,13 +29,14 @@ fn user(name: &str) -> Caller {
 #[tokio::test(start_paused = true)]
 async fn connections_and_channels_count_until_they_end() {
     let node = serving(SimDisk::new(1)).await;
-    let rooms = node.rooms();
-    let connect = || rooms.cluster.connections().register(ListenerLabel { listener: "amqp" }, &mut Stream::pair().0).0;
+    let handles = node.handles();
+    let connect =
+        || handles.cluster.connections().register(ListenerLabel { listener: "amqp" }, &mut Stream::pair().0).0;
     let (first, second) = (connect(), connect());
     first.note_login(&user("ann"), "/").unwrap();
-    set(rooms, QuotaEntity::of_user("ann"), "max-connections", 1.0).await;
-    set(rooms, QuotaEntity::of_user("ann"), "max-channels", 1.0).await;
-    set(rooms, QuotaEntity::of_vhost("/"), "max-connections", 1.0).await;
+    set(handles, QuotaEntity::of_user("ann"), "max-connections", 1.0).await;
+    set(handles, QuotaEntity::of_user("ann"), "max-channels", 1.0).await;
+    set(handles, QuotaEntity::of_vhost("/"), "max-connections", 1.0).await;
 
     assert!(matches!(second.note_login(&user("ann"), ""), Err(LimitReached::UserConnections { limit: 1, .. })));
     assert!(matches!(second.note_login(&user("bob"), "/"), Err(LimitReached::VhostConnections { limit: 1, .. })));
@@ -53,18 +54,18 @@ async fn connections_and_channels_count_until_they_end() {
 #[tokio::test(start_paused = true)]
 async fn each_partition_counts_and_declaring_what_exists_costs_nothing() {
     let node = serving(SimDisk::new(1)).await;
-    let (rooms, ann) = (node.rooms(), user("ann"));
+    let (handles, ann) = (node.handles(), user("ann"));
     let declare = async |name: &str| {
         let start = Instant::now();
-        rooms.queues.topology().declare_queue(&ann, "/", name, QueueSpec::default()).await.unwrap();
+        handles.queues.topology().declare_queue(&ann, "/", name, QueueSpec::default()).await.unwrap();
         start.elapsed()
     };
     declare("known").await;
-    set(rooms, QuotaEntity::of_user("ann"), "controller_mutation_rate", 0.1).await;
+    set(handles, QuotaEntity::of_user("ann"), "controller_mutation_rate", 0.1).await;
 
     let topic = |partitions| NewTopic { partitions, ..NewTopic::named("wide", TopicId([9; 16])) };
-    rooms.cluster.topics().create(&ann, topic(i32::MAX), false).await.unwrap_err();
-    rooms.cluster.topics().create(&ann, topic(3), false).await.unwrap();
+    handles.cluster.topics().create(&ann, topic(i32::MAX), false).await.unwrap_err();
+    handles.cluster.topics().create(&ann, topic(3), false).await.unwrap();
     assert!(declare("known").await < Duration::from_secs(5));
     assert!((25..=31).contains(&declare("new").await.as_secs()));
 }
@@ -72,16 +73,16 @@ async fn each_partition_counts_and_declaring_what_exists_costs_nothing() {
 #[tokio::test(start_paused = true)]
 async fn partitions_count_also_if_their_client_does_not_wait_for_them() {
     let node = serving(SimDisk::new(1)).await;
-    let (rooms, ann, bob) = (node.rooms(), user("ann"), user("bob"));
+    let (handles, ann, bob) = (node.handles(), user("ann"), user("bob"));
     for name in ["ann", "bob"] {
-        set(rooms, QuotaEntity::of_user(name), "controller_mutation_rate", 0.001).await;
+        set(handles, QuotaEntity::of_user(name), "controller_mutation_rate", 0.001).await;
     }
 
     let topics = vec![NewTopic { partitions: 3, ..NewTopic::named("wide", TopicId([9; 16])) }];
     let create = Command::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-    assert!(rooms.cluster.metadata().control_for(&ann, Permit::node(create)).now_or_never().is_none());
-    rooms.cluster.topics().auto_create(&bob, "used", &rooms.cluster.topics().auto_create_meter());
+    assert!(handles.cluster.metadata().control_for(&ann, Permit::node(create)).now_or_never().is_none());
+    handles.cluster.topics().auto_create(&bob, "used", &handles.cluster.topics().auto_create_meter());
     settle().await;
-    let owed = |caller: &Caller| rooms.access.throttle_of(caller).debt(Rate::Mutate).as_secs().div_ceil(1_000);
+    let owed = |caller: &Caller| handles.access.throttle_of(caller).debt(Rate::Mutate).as_secs().div_ceil(1_000);
     assert_eq!([owed(&ann), owed(&bob)], [3, 4]);
 }

@@ -35,7 +35,7 @@ const LIMIT: AcquireLimit = AcquireLimit { records: 100, is_exact: true, bytes: 
 /// A node with the topic of [`JOBS`], and the group [`GROUP`] without members.
 struct Scene {
     node: Node,
-    rooms: Rooms,
+    handles: NodeHandles,
 }
 
 impl Scene {
@@ -55,11 +55,11 @@ impl Scene {
     }
 
     fn of(node: Node) -> Self {
-        Self { rooms: node.rooms().clone(), node }
+        Self { handles: node.handles().clone(), node }
     }
 
     async fn control(&self, command: Control) {
-        self.rooms.cluster.metadata().control(Permit::node(command)).await.unwrap();
+        self.handles.cluster.metadata().control(Permit::node(command)).await.unwrap();
         settle().await;
     }
 
@@ -69,7 +69,7 @@ impl Scene {
     }
 
     async fn create_group(&self) {
-        self.rooms.shares.alter_offsets(&Caller::owner(), GROUP, &[]).await.unwrap();
+        self.handles.shares.alter_offsets(&Caller::owner(), GROUP, &[]).await.unwrap();
     }
 
     /// Returns before a sweep has seen the change.
@@ -77,7 +77,7 @@ impl Scene {
         let ops = vec![ConfigOp { key: key.to_owned(), kind: OpKind::Set, value: Some(value.to_owned()) }];
         let alter =
             IncrementalAlterConfigs { changes: vec![IncrementalChange { resource, ops }], validate_only: false };
-        self.rooms.cluster.metadata().control(Permit::node(Control::IncrementalAlterConfigs(alter))).await.unwrap();
+        self.handles.cluster.metadata().control(Permit::node(Control::IncrementalAlterConfigs(alter))).await.unwrap();
     }
 
     async fn configure(&self, key: &str, value: &str) {
@@ -90,13 +90,17 @@ impl Scene {
 
     async fn append_aged(&self, partition: PartitionRef, age_ms: i64) {
         let mut batch = BatchBuilder::new(Compression::None);
-        batch.push(self.rooms.clock().wall_ms() - age_ms, Some(b"key"), Some(b"job"));
+        batch.push(self.handles.clock().wall_ms() - age_ms, Some(b"key"), Some(b"job"));
         let batches = vec![batch.build().unwrap()];
-        self.rooms.log.append(AppendRequest { partition, batches, begin: None, timeout: WAIT_TIMEOUT }).await.unwrap();
+        self.handles
+            .log
+            .append(AppendRequest { partition, batches, begin: None, timeout: WAIT_TIMEOUT })
+            .await
+            .unwrap();
     }
 
     fn session(&self) -> ShareSession {
-        self.rooms.shares.session(GROUP, "ann")
+        self.handles.shares.session(GROUP, "ann")
     }
 
     /// A session that has fetched once from [`JOBS`], and got nothing.
@@ -107,16 +111,16 @@ impl Scene {
     }
 
     fn cursor(&self) -> NamedCursor {
-        let image = self.rooms.image();
+        let image = self.handles.image();
         StreamHandle::of_partition(&image, image.topic("orders").unwrap(), JOBS.index).unwrap().cursor(GROUP)
     }
 
     async fn view(&self) -> Option<NamedCursorView> {
-        self.rooms.queues.delivery().consumers().describe_cursor(&Permit::node(self.cursor())).await.ok()
+        self.handles.queues.delivery().consumers().describe_cursor(&Permit::node(self.cursor())).await.ok()
     }
 
     async fn offsets(&self) -> Vec<ShareOffset> {
-        let described = self.rooms.shares.describe_offsets(&Caller::owner(), GROUP, None).await.unwrap();
+        let described = self.handles.shares.describe_offsets(&Caller::owner(), GROUP, None).await.unwrap();
         described.into_iter().map(|(_, offset)| offset.unwrap().unwrap()).collect()
     }
 }
@@ -189,14 +193,14 @@ async fn without_a_controller_no_cursor_opens_and_an_open_one_goes_on() {
     scene.append(JOBS).await;
     scene.append(other).await;
 
-    let controller = scene.rooms.router.controller();
-    scene.rooms.router.set_controller(None);
+    let controller = scene.handles.router.controller();
+    scene.handles.router.set_controller(None);
     let began = Instant::now();
     assert_eq!(acquire(&session, other).await, []);
     assert_eq!(acquire(&scene.session(), JOBS).await, [(0, 1)]);
     assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
 
-    scene.rooms.router.set_controller(controller);
+    scene.handles.router.set_controller(controller);
     settle().await;
     assert_eq!(acquire(&session, other).await, [(0, 1)]);
     scene.node.stop().await;
@@ -208,7 +212,7 @@ async fn only_the_first_fetch_of_a_session_needs_the_coordinator() {
     let session = scene.started().await;
     scene.append(JOBS).await;
 
-    scene.rooms.router.remove(scene.rooms.groups.shard(GROUP).unwrap());
+    scene.handles.router.remove(scene.handles.groups.shard(GROUP).unwrap());
     let late = scene.started().await;
     settle().await;
     let began = Instant::now();
@@ -304,14 +308,14 @@ async fn a_changed_config_reaches_the_next_request_and_an_idle_cursor() {
 #[tokio::test(start_paused = true)]
 async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
     let scene = Scene::new().await;
-    let consumers = scene.rooms.queues.delivery().consumers();
+    let consumers = scene.handles.queues.delivery().consumers();
     scene.configure("share.auto.offset.reset", "earliest").await;
     scene.append(JOBS).await;
     consumers.open(&Permit::node(scene.cursor()), CursorStart::Offset(0)).await.unwrap();
     let theirs = scene.view().await;
 
     let session = scene.started().await;
-    let altered = scene.rooms.shares.alter_offsets(&Caller::owner(), GROUP, &[(JOBS, 1)]).await;
+    let altered = scene.handles.shares.alter_offsets(&Caller::owner(), GROUP, &[(JOBS, 1)]).await;
     assert_eq!(altered, Ok(vec![Err(ShareError::NameTaken)]));
     assert_eq!(scene.view().await, theirs);
 
@@ -319,7 +323,7 @@ async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
     settle().await;
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 
-    let shard = PartitionRef { topic: scene.rooms.image().shard_of(GROUP).unwrap().0, ..JOBS };
+    let shard = PartitionRef { topic: scene.handles.image().shard_of(GROUP).unwrap().0, ..JOBS };
     let refusal = respond(&session, fetched(shard)).await.acquired.unwrap_err();
     assert_eq!(refusal.to_string(), "topic __consumer_offsets is internal, so no share group can read it");
     scene.node.stop().await;
@@ -329,7 +333,7 @@ async fn a_fetch_adopts_no_other_cursor_and_reads_no_internal_topic() {
 async fn a_waiting_fetch_wakes_for_a_record_and_for_a_lost_right() {
     let scene = Scene::new().await;
     let owner = Caller::owner();
-    let secure = async |change| scene.rooms.cluster.security().secure_one(&owner, change).await.unwrap();
+    let secure = async |change| scene.handles.cluster.security().secure_one(&owner, change).await.unwrap();
     let read = |kind: Kind, name: &str| Acl {
         kind,
         is_prefix: false,
@@ -343,7 +347,7 @@ async fn a_waiting_fetch_wakes_for_a_record_and_for_a_lost_right() {
     secure(SecurityChange::AddAcl(read(Kind::Topic, "orders"))).await;
     secure(SecurityChange::AddAcl(read(Kind::Group, GROUP))).await;
     secure(SecurityChange::Authorize(Authorization::Closed)).await;
-    let id = scene.rooms.image().security().users["bob"].id;
+    let id = scene.handles.image().security().users["bob"].id;
     let bob = owner.as_principal(Principal::User { name: "bob".to_owned(), id, expiry: Default::default() });
 
     let session = scene.session();

@@ -73,16 +73,16 @@ pub(super) async fn start_with(engine: Arc<dyn EngineFactory>, clock: Arc<dyn Cl
 }
 
 /// Uses a link, a coordinator and a queue, so that their tasks start. `None` if the node does not serve.
-async fn try_to_use(rooms: &Rooms) -> Option<()> {
-    if !rooms.cluster.health().readiness().ready {
+async fn try_to_use(handles: &NodeHandles) -> Option<()> {
+    if !handles.cluster.health().readiness().ready {
         return None;
     }
     // The node has no address of node 2, so this link dials nothing.
-    drop(rooms.peers.control(NodeId(2), Bytes::new()));
-    rooms.groups.coordinator("readers").await.ok()?;
-    rooms.groups.read_group("readers", |_| ()).await.ok()?;
+    drop(handles.peers.control(NodeId(2), Bytes::new()));
+    handles.groups.coordinator("readers").await.ok()?;
+    handles.groups.read_group("readers", |_| ()).await.ok()?;
 
-    let queue = rooms
+    let queue = handles
         .queues
         .topology()
         .declare_queue(&Caller::owner(), DEFAULT_VHOST, "jobs", QueueSpec::default())
@@ -91,12 +91,12 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
     let (events, mut received) = mpsc::channel(1);
     let spec = ConsumerSpec { credit: 1, ..ConsumerSpec::default() };
     let subscription =
-        rooms.queues.delivery().queues().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
+        handles.queues.delivery().queues().consume(&Permit::node(queue.clone()), spec, events).await.ok()?;
 
     let mut batch = BatchBuilder::new(Compression::None);
-    batch.push(rooms.clock().wall_ms(), None, Some(b"job"));
+    batch.push(handles.clock().wall_ms(), None, Some(b"job"));
     let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
-    rooms
+    handles
         .log
         .append(AppendRequest { partition, batches: vec![batch.build().unwrap()], begin: None, timeout: ATTEMPT })
         .await
@@ -104,13 +104,13 @@ async fn try_to_use(rooms: &Rooms) -> Option<()> {
 
     let QueueEvent::Delivered(delivered) = received.recv().await? else { return None };
     subscription.settle(delivered[0].offset, Verdict::Accept);
-    rooms.cluster.health().readiness().ready.then_some(())
+    handles.cluster.health().readiness().ready.then_some(())
 }
 
-pub(super) async fn use_until_it_serves(rooms: &Rooms) {
+pub(super) async fn use_until_it_serves(handles: &NodeHandles) {
     loop {
         sleep(Duration::from_millis(100)).await;
-        if let Ok(Some(())) = timeout(ATTEMPT, try_to_use(rooms)).await {
+        if let Ok(Some(())) = timeout(ATTEMPT, try_to_use(handles)).await {
             return;
         }
     }
@@ -122,7 +122,7 @@ pub(super) async fn serving(disk: SimDisk) -> Node {
 
 pub(super) async fn serving_with(disk: SimDisk, clock: Arc<dyn Clock>) -> Node {
     let node = start_with(Arc::new(OneDisk(disk)), clock, Extras::default()).await;
-    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
     node
 }
 
@@ -132,43 +132,43 @@ pub(super) async fn settle() {
 }
 
 /// Ends once the task has panicked and started again, and the node has served afterwards.
-async fn use_until_restarted(rooms: &Rooms, name: &str) {
-    let drill = &rooms.tasks.drill;
+async fn use_until_restarted(handles: &NodeHandles, name: &str) {
+    let drill = &handles.tasks.drill;
     let starts_before = drill.starts(name);
     while !drill.has_struck() || drill.starts(name) == starts_before {
-        use_until_it_serves(rooms).await;
+        use_until_it_serves(handles).await;
     }
-    use_until_it_serves(rooms).await;
+    use_until_it_serves(handles).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
     let healthy = start().await;
-    timeout(WAIT_TIMEOUT, use_until_it_serves(healthy.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(healthy.handles())).await.unwrap();
     sleep(ATTEMPT).await;
-    let listed = healthy.rooms.tasks.drill.clone();
+    let listed = healthy.handles.tasks.drill.clone();
     let names: Vec<_> = listed.names().into_iter().map(|name| (name, listed.is_running(name))).collect();
     healthy.kill().await;
 
     let mut restarted = Vec::new();
     for (name, is_lasting) in names {
         let mut node = start().await;
-        let rooms = node.rooms().clone();
+        let handles = node.handles().clone();
         if is_lasting {
-            timeout(WAIT_TIMEOUT, use_until_it_serves(&rooms)).await.unwrap();
+            timeout(WAIT_TIMEOUT, use_until_it_serves(&handles)).await.unwrap();
         }
 
-        rooms.tasks.drill.aim_at(name);
+        handles.tasks.drill.aim_at(name);
         tokio::select! {
             biased;
             error = node.failed() => {
                 let sentence = format!("the background task '{name}' panicked: this is a drill");
                 assert_eq!(error.to_string(), sentence);
-                let readiness = rooms.cluster.health().readiness();
+                let readiness = handles.cluster.health().readiness();
                 assert!(!readiness.ready, "{name}");
                 assert_eq!(readiness.reason, sentence);
             }
-            () = use_until_restarted(&rooms, name) => restarted.push(name),
+            () = use_until_restarted(&handles, name) => restarted.push(name),
             () = sleep(WAIT_TIMEOUT) => panic!("'{name}' neither ended the node nor started again"),
         }
         node.kill().await;
@@ -183,17 +183,17 @@ async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
 #[tokio::test(start_paused = true)]
 async fn no_endless_task_ends_before_the_doors_close() {
     let mut node = start().await;
-    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
 
-    node.rooms().stop();
+    node.handles().stop();
     assert!(timeout(WAIT_TIMEOUT, node.failed()).await.is_err());
-    assert_eq!(node.rooms().cluster.health().readiness().reason, "this node is stopping");
+    assert_eq!(node.handles().cluster.health().readiness().reason, "this node is stopping");
     node.stop().await;
 }
 
 fn marked_record(node: &Node) -> Bytes {
     let mut batch = marked(BatchBuilder::new(Compression::None));
-    batch.push(node.rooms().clock().wall_ms(), None, Some(b"job"));
+    batch.push(node.handles().clock().wall_ms(), None, Some(b"job"));
     batch.build().unwrap()
 }
 
@@ -206,7 +206,8 @@ async fn send(node: &Node, group: GroupId, id: Option<WantedId>, parts: Vec<Byte
     let request = Request::Append(vec![(PublishOptions::default(), id)]);
     let sending = async {
         loop {
-            let answer = node.rooms().queues.delivery().send_request(NodeId(1), group, request.clone(), parts.clone());
+            let answer =
+                node.handles().queues.delivery().send_request(NodeId(1), group, request.clone(), parts.clone());
             match answer.await.unwrap().0 {
                 Response::Appended(mut outcomes) if outcomes[0] != Err(Unpublished::NotHere) => {
                     return outcomes.remove(0);
@@ -222,16 +223,16 @@ async fn send(node: &Node, group: GroupId, id: Option<WantedId>, parts: Vec<Byte
 async fn a_new_leader_stores_no_resend_whose_first_copy_may_be_trimmed() {
     let disk = SimDisk::new(1);
     let node = start_on(disk.clone()).await;
-    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
-    node.rooms().queues.streams().create(&Caller::owner(), "events").await.unwrap();
-    let stream = node.rooms().queues.streams().get("events").unwrap().unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
+    node.handles().queues.streams().create(&Caller::owner(), "events").await.unwrap();
+    let stream = node.handles().queues.streams().get("events").unwrap().unwrap();
     let group = stream.group();
     let [trimmed, kept, unstored] = std::array::from_fn(|_| marked_record(&node));
 
     send_record(&node, group, &trimmed, None).await.unwrap();
     let first_copy = send_record(&node, group, &kept, None).await.unwrap();
     let trim = TrimRequest { keep: TrimStrategy::Newest(1), as_of: None, block: 1, limit: None };
-    assert_eq!(node.rooms().queues.delivery().streams().trim(&Permit::node(stream), trim).await, Ok(1));
+    assert_eq!(node.handles().queues.delivery().streams().trim(&Permit::node(stream), trim).await, Ok(1));
     node.stop().await;
 
     let node = start_on(disk).await;
@@ -254,10 +255,10 @@ async fn resend(node: &Node, group: GroupId, batch: &Bytes, allows_duplicate: bo
 async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_it_is() {
     let disk = SimDisk::new(1);
     let node = start_on(disk.clone()).await;
-    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
     let spec = QueueSpec { durable: true, ..QueueSpec::default() };
     let queue =
-        node.rooms().queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, "orders", spec).await.unwrap();
+        node.handles().queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, "orders", spec).await.unwrap();
     let group = queue.partition_group;
     let partition = PartitionRef { topic: queue.topic, index: PartitionIndex(0) };
     let [first, unstored] = std::array::from_fn(|_| marked_record(&node));
@@ -265,11 +266,11 @@ async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_i
     let mut others = BatchBuilder::new(Compression::None);
     (0..50_000).for_each(|_| others.push(1, None, Some(b"other")));
     let batches = vec![others.build().unwrap()];
-    node.rooms().log.append(AppendRequest { partition, batches, begin: None, timeout: WAIT_TIMEOUT }).await.unwrap();
+    node.handles().log.append(AppendRequest { partition, batches, begin: None, timeout: WAIT_TIMEOUT }).await.unwrap();
     node.stop().await;
 
     let node = start_on(disk).await;
-    let end = |node: &Node| node.rooms().router.local(group).unwrap().raft().partition(|log| log.next_offset());
+    let end = |node: &Node| node.handles().router.local(group).unwrap().raft().partition(|log| log.next_offset());
     for _ in 0..2 {
         assert_eq!(resend(&node, group, &first, false).await.unwrap().map(|position| position.offset), Some(0));
         sleep(WAIT_TIMEOUT).await;
@@ -277,7 +278,7 @@ async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_i
     resend(&node, group, &unstored, false).await.unwrap();
     assert_eq!(end(&node), Some(50_002));
 
-    node.rooms().log.delete_records(Permit::node(partition), 1).await.unwrap();
+    node.handles().log.delete_records(Permit::node(partition), 1).await.unwrap();
     sleep(WAIT_TIMEOUT).await;
     assert!(matches!(resend(&node, group, &first, false).await, Err(Unpublished::Failed(_))));
     resend(&node, group, &first, true).await.unwrap();
@@ -288,16 +289,16 @@ async fn a_resend_to_a_queue_is_stored_once_or_fails_however_far_back_and_late_i
 #[tokio::test(start_paused = true)]
 async fn a_leader_refuses_a_publish_that_was_sent_to_another_term() {
     let node = start().await;
-    timeout(WAIT_TIMEOUT, use_until_it_serves(node.rooms())).await.unwrap();
-    node.rooms().queues.streams().create(&Caller::owner(), "events").await.unwrap();
-    let group = node.rooms().queues.streams().get("events").unwrap().unwrap().group();
+    timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
+    node.handles().queues.streams().create(&Caller::owner(), "events").await.unwrap();
+    let group = node.handles().queues.streams().get("events").unwrap().unwrap().group();
     send_record(&node, group, &marked_record(&node), None).await.unwrap();
 
     let send_to = async |term: u64| {
         let request = Request::Append(vec![(PublishOptions::default(), Some(WantedId::Next))]);
         let floors = storage::codec::encode(&Report(vec![None::<i64>]));
         let parts = vec![marked_record(&node), floors, Bytes::copy_from_slice(&term.to_be_bytes())];
-        match node.rooms().queues.delivery().send_request(NodeId(1), group, request, parts).await.unwrap().0 {
+        match node.handles().queues.delivery().send_request(NodeId(1), group, request, parts).await.unwrap().0 {
             Response::Appended(mut outcomes) => outcomes.remove(0).map(|position| position.unwrap().offset),
             other => panic!("unexpected response: {other:?}"),
         }

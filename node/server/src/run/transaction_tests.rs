@@ -36,7 +36,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The producer of [`ID`].
 #[derive(Clone)]
 struct Client {
-    rooms: Rooms,
+    handles: NodeHandles,
     producer: ProducerEpoch,
     connection: u64,
     is_v2: bool,
@@ -56,16 +56,16 @@ fn commit_of(offset: i64) -> Commit {
 
 impl Client {
     async fn new(node: &Node, is_v2: bool) -> Self {
-        let rooms = node.rooms().clone();
+        let handles = node.handles().clone();
         let topics = vec![NewTopic::named("orders", TOPIC)];
         let create = Control::CreateTopics(CreateTopics { topics, validate_only: false, auto: false });
-        rooms.cluster.metadata().control(Permit::node(create)).await.unwrap();
+        handles.cluster.metadata().control(Permit::node(create)).await.unwrap();
         settle().await;
 
         let id = Permit::node(TransactionalId(ID));
         let init = InitProducer { id, timeout_ms: TIMEOUT.as_millis() as i32, current: None, connection: 1 };
-        let producer = rooms.groups.init_producer(init).await.unwrap();
-        Self { rooms, producer, connection: 1, is_v2 }
+        let producer = handles.groups.init_producer(init).await.unwrap();
+        Self { handles, producer, connection: 1, is_v2 }
     }
 
     fn call(&self) -> ProducerCall<'static> {
@@ -81,7 +81,7 @@ impl Client {
         let ProducerEpoch { id, epoch } = self.producer;
         let mut batch = BatchBuilder::new(Compression::None).producer(id, epoch, sequence).transactional();
         for value in values {
-            batch.push(self.rooms.clock().wall_ms(), None, Some(value.as_bytes()));
+            batch.push(self.handles.clock().wall_ms(), None, Some(value.as_bytes()));
         }
         AppendRequest {
             partition: partition(index),
@@ -98,35 +98,35 @@ impl Client {
 
     fn send_batch(&self, id: &str, request: AppendRequest) -> BoxFuture<'static, Result<i64, TransactionError>> {
         let id = Permit::node(TransactionalId(id));
-        let mut produce = self.rooms.groups.transactional_produce(id, self.connection, self.is_v2).unwrap();
+        let mut produce = self.handles.groups.transactional_produce(id, self.connection, self.is_v2).unwrap();
         let appending = produce.try_append(request);
         Box::pin(async move { appending?.await.map(|appended| appended.base_offset) })
     }
 
     async fn add(&self, index: i32) -> Result<(), TransactionError> {
-        self.rooms.groups.add_partitions(self.call(), vec![Permit::node(partition(index))]).await
+        self.handles.groups.add_partitions(self.call(), vec![Permit::node(partition(index))]).await
     }
 
     async fn commit_offset(&self, offset: i64) {
-        self.rooms.groups.commit_in_transaction(self.call(), Permit::node(commit_of(offset))).await.unwrap();
+        self.handles.groups.commit_in_transaction(self.call(), Permit::node(commit_of(offset))).await.unwrap();
     }
 
     async fn end(&mut self, outcome: Outcome) -> Result<(), TransactionError> {
-        self.producer = self.rooms.groups.end_transaction(self.call(), outcome).await?;
+        self.producer = self.handles.groups.end_transaction(self.call(), outcome).await?;
         Ok(())
     }
 
     async fn state(&self) -> String {
-        self.rooms.groups.transaction(ID).await.unwrap().unwrap().state
+        self.handles.groups.transaction(ID).await.unwrap().unwrap().state
     }
 
     fn open_partitions(&self) -> Vec<i32> {
-        self.rooms.groups.open_transactions_here().iter().map(|open| open.partition).collect()
+        self.handles.groups.open_transactions_here().iter().map(|open| open.partition).collect()
     }
 
     /// The group's committed offset, and whether another one is pending.
     async fn offset(&self) -> (Option<i64>, bool) {
-        let read = self.rooms.groups.read_group_with_pending(GROUP, |group, pending| {
+        let read = self.handles.groups.read_group_with_pending(GROUP, |group, pending| {
             (group.and_then(|group| group.offsets.values().next()).map(|offset| offset.offset), !pending.is_empty())
         });
         read.await.unwrap()
@@ -152,11 +152,11 @@ async fn batches_keep_their_order_and_the_next_transaction_follows_the_markers_w
     assert_eq!(client.offset().await, (Some(5), false));
 
     let delete = Control::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Id(TOPIC)] });
-    client.rooms.cluster.metadata().control(Permit::node(delete)).await.unwrap();
+    client.handles.cluster.metadata().control(Permit::node(delete)).await.unwrap();
     client.end(Outcome::Commit).await.unwrap();
     settle().await;
     assert_eq!(client.state().await, "CompleteCommit");
-    assert_eq!(client.rooms.metrics().traffic.transactions.committed.get(), 2);
+    assert_eq!(client.handles.metrics().traffic.transactions.committed.get(), 2);
     node.stop().await;
 }
 
@@ -229,7 +229,7 @@ async fn a_new_leader_times_a_transaction_out_but_not_early() {
 
     let node = serving(disk).await;
     let restarted = Instant::now();
-    client.rooms = node.rooms().clone();
+    client.handles = node.handles().clone();
     tokio::time::sleep_until(began + TIMEOUT - SECOND).await;
     assert_eq!(client.open_partitions(), [0], "the check of old rows spares a known transaction");
     assert_eq!(client.offset().await, (None, true));
@@ -238,7 +238,7 @@ async fn a_new_leader_times_a_transaction_out_but_not_early() {
     settle().await;
     assert!(client.open_partitions().is_empty());
     assert_eq!(client.offset().await, (None, false));
-    assert_eq!(client.rooms.metrics().traffic.transactions.timed_out.get(), 1);
+    assert_eq!(client.handles.metrics().traffic.transactions.timed_out.get(), 1);
     assert!(matches!(client.end(Outcome::Commit).await, Err(TransactionError::Refused(_))));
     node.stop().await;
 }
@@ -247,7 +247,7 @@ async fn a_new_leader_times_a_transaction_out_but_not_early() {
 async fn an_abort_in_one_partition_ends_the_whole_transaction_and_forgotten_rows_end_by_themselves() {
     let node = serving(SimDisk::new(1)).await;
     let client = Client::new(&node, true).await;
-    let groups = &client.rooms.groups;
+    let groups = &client.handles.groups;
     client.send(ID, 0, 0).await.unwrap();
     client.send(ID, 1, 0).await.unwrap();
     groups.abort_in_partition(&Caller::owner(), partition(0), client.producer).await.unwrap();
@@ -257,7 +257,7 @@ async fn an_abort_in_one_partition_ends_the_whole_transaction_and_forgotten_rows
 
     let lost = Client { producer: ProducerEpoch { id: 1 << 40, epoch: 0 }, ..client.clone() };
     let begin = Begin { number: 9, shard: 0, digest: digest("lost") };
-    client.rooms.log.append(AppendRequest { begin: Some(begin), ..lost.batch(2, 0) }).await.unwrap();
+    client.handles.log.append(AppendRequest { begin: Some(begin), ..lost.batch(2, 0) }).await.unwrap();
     let pending = PendingCommit { producer: lost.producer, begin, commit: commit_of(5) };
     let command = Command::Transaction(Named(TransactionCommand::CommitOffsets(pending)));
     groups.group_command(GROUP, Permit::node(command)).await.unwrap();
@@ -276,13 +276,13 @@ async fn a_producer_expires_as_configured_but_not_while_it_may_retry() {
     let mut client = Client::new(&node, true).await;
     let set = [(PRODUCER_ID_EXPIRATION.to_owned(), "1000".to_owned())].into();
     let change = SettingsChange { set, ..SettingsChange::default() };
-    client.rooms.cluster.settings().change(&Caller::owner(), change).await.unwrap();
+    client.handles.cluster.settings().change(&Caller::owner(), change).await.unwrap();
     client.send(ID, 0, 0).await.unwrap();
     client.end(Outcome::Commit).await.unwrap();
 
     for (minutes, producers) in [(14_u32, 1), (2, 0)] {
         sleep(SECOND * 60 * minutes).await;
-        let local = client.rooms.log.led_partition(partition(0), None).unwrap();
+        let local = client.handles.log.led_partition(partition(0), None).unwrap();
         assert_eq!(local.raft().partition(|machine| machine.producers().len()), Some(producers));
     }
     client.send(ID, 0, 0).await.unwrap();
@@ -297,15 +297,15 @@ async fn a_deleted_topic_leaves_no_chart_and_no_metric() {
     client.send(ID, 0, 0).await.unwrap();
     client.end(Outcome::Commit).await.unwrap();
     let traces = || {
-        let chart = client.rooms.monitor.series_here(&ChartTarget::Topic(TOPIC), Span::Hour);
-        let has_metric = client.rooms.metrics().encode().contains("{topic=\"orders\"}");
+        let chart = client.handles.monitor.series_here(&ChartTarget::Topic(TOPIC), Span::Hour);
+        let has_metric = client.handles.metrics().encode().contains("{topic=\"orders\"}");
         (chart.points.iter().any(|point| point.written > 0.0), has_metric)
     };
     sleep(30 * SECOND).await;
     assert_eq!(traces(), (true, true));
 
     let delete = Control::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Id(TOPIC)] });
-    client.rooms.cluster.metadata().control(Permit::node(delete)).await.unwrap();
+    client.handles.cluster.metadata().control(Permit::node(delete)).await.unwrap();
     sleep(30 * SECOND).await;
     assert_eq!(traces(), (false, false));
     node.stop().await;

@@ -25,7 +25,7 @@ use node_queues::subjects::{BoundStream, check_indexing};
 use super::APPLY_ACCESS;
 use super::entry::Rejection;
 use super::format::EntryKind;
-use crate::rooms::Rooms;
+use crate::handles::NodeHandles;
 
 /// A step that creates a log waits for its leader. Too many elections at once make nodes miss heartbeats.
 const STEPS_AT_ONCE: usize = 8;
@@ -53,7 +53,7 @@ pub struct Step {
 impl Plan {
     /// Policies normally precede new queues, which then never follow an outdated policy. If the manifest can delete
     /// messages, they come last instead, so that a lower limit finds its dead-letter route in place.
-    pub async fn commit(mut self, rooms: &Rooms, caller: &Caller, can_delete: bool) -> Result<(), Rejection> {
+    pub async fn commit(mut self, handles: &NodeHandles, caller: &Caller, can_delete: bool) -> Result<(), Rejection> {
         let mut policies = self.take_steps_from(EntryKind::Policy);
         let mut routes = self.take_steps_from(EntryKind::Binding);
         let declarations = self.take_steps_from(EntryKind::Exchange);
@@ -63,29 +63,29 @@ impl Plan {
         self.security.sort_by_key(security_order);
         let (denies, permissions): (Vec<_>, Vec<_>) = self.security.into_iter().partition(is_deny);
 
-        commit_security(rooms, caller, denies).await?;
-        commit_configs(rooms, caller, self.configs).await?;
-        commit_steps(rooms, caller, &self.stream_limits).await?;
-        commit_steps(rooms, caller, &self.steps).await?;
+        commit_security(handles, caller, denies).await?;
+        commit_configs(handles, caller, self.configs).await?;
+        commit_steps(handles, caller, &self.stream_limits).await?;
+        commit_steps(handles, caller, &self.steps).await?;
         if !self.quotas.is_empty() {
-            for result in Box::pin(rooms.cluster.settings().change_quotas(caller, self.quotas, false)).await? {
+            for result in Box::pin(handles.cluster.settings().change_quotas(caller, self.quotas, false)).await? {
                 result?;
             }
         }
-        commit_security(rooms, caller, permissions).await?;
-        commit_steps(rooms, caller, &policies).await?;
-        commit_steps(rooms, caller, &declarations).await?;
+        commit_security(handles, caller, permissions).await?;
+        commit_steps(handles, caller, &policies).await?;
+        commit_steps(handles, caller, &declarations).await?;
 
-        let image = rooms.image();
+        let image = handles.image();
         let mut changes = Vec::new();
         for (id, ops) in self.new_log_configs {
             let replaced = || Rejection::new("a client declared or deleted one of the new queues at the same time");
             let topic = image.topic_by_id(id).ok_or_else(replaced)?;
             changes.push(IncrementalChange { resource: ConfigResource::Topic(topic.name.clone()), ops });
         }
-        commit_configs(rooms, caller, changes).await?;
-        commit_steps(rooms, caller, &routes).await?;
-        rooms.cluster.metadata().spread(rooms.image().version).await;
+        commit_configs(handles, caller, changes).await?;
+        commit_steps(handles, caller, &routes).await?;
+        handles.cluster.metadata().spread(handles.image().version).await;
         Ok(())
     }
 
@@ -109,36 +109,44 @@ fn security_order(change: &SecurityChange) -> u8 {
     }
 }
 
-async fn commit_security(rooms: &Rooms, caller: &Caller, changes: Vec<SecurityChange>) -> Result<(), Rejection> {
+async fn commit_security(
+    handles: &NodeHandles,
+    caller: &Caller,
+    changes: Vec<SecurityChange>,
+) -> Result<(), Rejection> {
     if !changes.is_empty() {
-        Box::pin(rooms.cluster.security().secure_all(caller, changes)).await?;
+        Box::pin(handles.cluster.security().secure_all(caller, changes)).await?;
     }
     Ok(())
 }
 
-async fn commit_configs(rooms: &Rooms, caller: &Caller, changes: Vec<IncrementalChange>) -> Result<(), Rejection> {
+async fn commit_configs(
+    handles: &NodeHandles,
+    caller: &Caller,
+    changes: Vec<IncrementalChange>,
+) -> Result<(), Rejection> {
     if changes.is_empty() {
         return Ok(());
     }
     let actions: Vec<String> = changes.iter().map(|one| format!("apply the configs of {}", one.resource)).collect();
-    let permit = rooms.access.authorize(caller, Run, alter_configs(changes))?;
-    accepted(rooms.cluster.metadata().control(permit).await?.outcome)?;
+    let permit = handles.access.authorize(caller, Run, alter_configs(changes))?;
+    accepted(handles.cluster.metadata().control(permit).await?.outcome)?;
     for action in actions {
-        rooms.access.note_change(caller, action);
+        handles.access.note_change(caller, action);
     }
     Ok(())
 }
 
-async fn commit_steps(rooms: &Rooms, caller: &Caller, steps: &[Step]) -> Result<(), Rejection> {
+async fn commit_steps(handles: &NodeHandles, caller: &Caller, steps: &[Step]) -> Result<(), Rejection> {
     let batches: Vec<&[Step]> =
         steps.chunk_by(|one, next| one.kind == next.kind && !one.runs_alone() && !next.runs_alone()).collect();
     for batch in batches {
-        let commits = (0..batch.len()).map(|at| async move { (at, Box::pin(batch[at].commit(rooms, caller)).await) });
+        let commits = (0..batch.len()).map(|at| async move { (at, Box::pin(batch[at].commit(handles, caller)).await) });
         let mut results = stream::iter(commits).buffer_unordered(STEPS_AT_ONCE);
         while let Some((at, result)) = results.next().await {
             let label = &batch[at].label;
             result.map_err(|rejection| Rejection::new(format!("{label}: {}", rejection.message)))?;
-            rooms.access.note_change(caller, format!("apply {label}"));
+            handles.access.note_change(caller, format!("apply {label}"));
         }
     }
     Ok(())
@@ -155,27 +163,27 @@ impl Step {
         }
     }
 
-    async fn commit(&self, rooms: &Rooms, caller: &Caller) -> Result<(), Rejection> {
-        rooms.access.allows(caller, APPLY_ACCESS)?;
+    async fn commit(&self, handles: &NodeHandles, caller: &Caller) -> Result<(), Rejection> {
+        handles.access.allows(caller, APPLY_ACCESS)?;
         if let Command::Topology(command) = &self.command {
             if let TopologyChange::PutStream(Named(put)) = &command.change
-                && let Some(known) = bound_stream(&rooms.image(), &command.vhost, &put.name)
+                && let Some(known) = bound_stream(&handles.image(), &command.vhost, &put.name)
             {
-                Box::pin(check_indexing(rooms.queues.delivery(), &known, &put.stream)).await?;
+                Box::pin(check_indexing(handles.queues.delivery(), &known, &put.stream)).await?;
             }
             // The administrator needs no grant here, and gains none in a new virtual host (ADR 055).
             let node = Caller::owner();
-            Box::pin(rooms.queues.topology().commit_drafted(&node, command)).await?;
+            Box::pin(handles.queues.topology().commit_drafted(&node, command)).await?;
             return Ok(());
         }
 
-        let permit = rooms.access.authorize(caller, Run, self.command.clone())?;
-        accepted(rooms.cluster.metadata().control(permit).await?.outcome)?;
+        let permit = handles.access.authorize(caller, Run, self.command.clone())?;
+        accepted(handles.cluster.metadata().control(permit).await?.outcome)?;
         if let Command::CreateTopics(create) = &self.command {
-            let image = rooms.image();
+            let image = handles.image();
             let last = create.topics.last().and_then(|new| image.topic_by_id(new.id)?.partitions.last());
             if let Some(partition) = last {
-                await_first_leader(&rooms.queues, partition.group).await;
+                await_first_leader(&handles.queues, partition.group).await;
             }
         }
         Ok(())

@@ -11,10 +11,10 @@ use super::entry::{Entry, Rejection};
 use super::format::EntryKind;
 use super::plan::{Plan, Step, accepted};
 use super::report::EntryMessage;
-use crate::rooms::Rooms;
+use crate::handles::NodeHandles;
 
 pub struct Planner<'a> {
-    pub rooms: &'a Rooms,
+    pub handles: &'a NodeHandles,
     pub caller: &'a Caller,
     pub intake: ConfigIntake,
     /// The image before the first entry.
@@ -30,9 +30,9 @@ pub struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub fn new(rooms: &'a Rooms, caller: &'a Caller, draft: Draft, intake: ConfigIntake) -> Self {
+    pub fn new(handles: &'a NodeHandles, caller: &'a Caller, draft: Draft, intake: ConfigIntake) -> Self {
         Self {
-            rooms,
+            handles,
             caller,
             intake,
             original: draft.image().clone(),

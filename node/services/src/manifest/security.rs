@@ -85,7 +85,7 @@ pub async fn plan_user(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(
     let password = new_password(entry, &current.password).await?;
     if password.is_some() && !planner.has_checked_peer_ports {
         planner.has_checked_peer_ports = true;
-        Box::pin(planner.rooms.cluster.security().check_peer_ports()).await?;
+        Box::pin(planner.handles.cluster.security().check_peer_ports()).await?;
     }
 
     let identities = identity_changes(planner, entry, &current)?;
@@ -111,10 +111,10 @@ fn identity_changes(planner: &mut Planner<'_>, entry: &Entry<'_>, current: &User
         nkey: entry.explicit("nkey")?,
         nkey_vhost: entry.explicit("nkey_vhost")?,
     };
-    let binding = given.binding_update(&planner.rooms.access).map_err(|error| Rejection::of_key("issuer", error))?;
+    let binding = given.binding_update(&planner.handles.access).map_err(|error| Rejection::of_key("issuer", error))?;
     let nkey = given.nkey_update(current).map_err(|error| Rejection::of_key("nkey", error))?;
     if let Update::Set(binding) = &binding
-        && planner.rooms.access.tokens().issuer_name(binding).is_none()
+        && planner.handles.access.tokens().issuer_name(binding).is_none()
     {
         let warning =
             "no [oauth.NAME] section of the node has this issuer and claim, so the user's tokens are rejected";

@@ -127,7 +127,7 @@ pub async fn plan_stream(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result
         plan_update(planner, entry, &known).await?;
     } else {
         let config = read_config(entry, initial)?.checked(&name)?;
-        let created_ms = Some(planner.rooms.clock().wall_ms());
+        let created_ms = Some(planner.handles.clock().wall_ms());
         let rules = Some(StreamConfig { config, created_ms, has_declined_direct: false }.rules()?);
         planner.declare(entry, Declaration::Stream(StreamDeclaration { vhost, name: name.clone(), rules }))?;
     }
@@ -159,7 +159,7 @@ async fn plan_update(planner: &mut Planner<'_>, entry: &Entry<'_>, known: &Bound
     if limited.config != current.config {
         version += 1;
         let stream = limited.rules()?;
-        Box::pin(check_indexing(planner.rooms.queues.delivery(), known, &stream)).await?;
+        Box::pin(check_indexing(planner.handles.queues.delivery(), known, &stream)).await?;
         let command = put_stream(queue, stream, version);
         planner.try_command(command.clone())?;
         planner.plan.stream_limits.push(Step { kind: entry.kind, label: entry.label(), command });

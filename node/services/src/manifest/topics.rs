@@ -20,7 +20,7 @@ use super::format::{EntryFields, EntryKind};
 use super::inventory::Inventory;
 use super::plan::{accepted, alter_configs};
 use super::planner::Planner;
-use crate::rooms::Rooms;
+use crate::handles::NodeHandles;
 
 pub fn describe(image: &Image, inventory: &mut Inventory) {
     let mut configs = image.settings.cluster.clone();
@@ -90,7 +90,7 @@ pub fn plan_topic(planner: &mut Planner<'_>, entry: &Entry<'_>) -> Result<(), Re
     let NewTopic { partitions, replication, .. } = new;
     let mut create = CreateTopics { topics: vec![new], validate_only: false, auto: false };
     if replication == 2 {
-        planner.rooms.cluster.metadata().make_three_of_two(&mut create);
+        planner.handles.cluster.metadata().make_three_of_two(&mut create);
     }
     let effective_replication = create.topics[0].replication;
 
@@ -138,7 +138,7 @@ pub async fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name
         planner.plan.new_log_configs.push((topic.id, change.ops));
         return Ok(());
     }
-    if Box::pin(is_unused(planner.rooms, &planner.original, &topic)).await {
+    if Box::pin(is_unused(planner.handles, &planner.original, &topic)).await {
         accepted(alter_configs(vec![change.clone()]).try_on(&mut planner.baseline))?;
     }
     planner.plan.configs.push(change);
@@ -146,13 +146,13 @@ pub async fn plan_log_configs(planner: &mut Planner<'_>, entry: &Entry<'_>, name
 }
 
 /// Whether a queue or stream has no topic configs and has never had a message, as after an interrupted run.
-async fn is_unused(rooms: &Rooms, image: &Image, topic: &Topic) -> bool {
+async fn is_unused(handles: &NodeHandles, image: &Image, topic: &Topic) -> bool {
     let Some(queue) = image.queue_of_topic(topic.id) else { return false };
     if !log_configs(image, queue).is_empty() {
         return false;
     }
     let permit = Permit::node(StreamHandle::from_queue(queue.clone()));
-    rooms.queues.delivery().streams().describe(&permit).await.is_ok_and(|view| view.next == 0)
+    handles.queues.delivery().streams().describe(&permit).await.is_ok_and(|view| view.next == 0)
 }
 
 /// Sets the configs of `table` in the draft. Returns those that change.

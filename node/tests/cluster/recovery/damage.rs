@@ -27,7 +27,7 @@ async fn quarantine(scene: &mut Scene, group: GroupId, nodes: &[u32]) {
 async fn a_majority_that_is_lost_to_damage_is_recovered_without_removing_a_node() {
     let mut scene = Scene::new(3).await;
     let partition = scene.topic_on("orders", &[1, 2, 3]).await;
-    let group = scene.nodes[&1].rooms().image().topic("orders").unwrap().partitions[0].group;
+    let group = scene.nodes[&1].handles().image().topic("orders").unwrap().partitions[0].group;
     quarantine(&mut scene, group, &[2, 3]).await;
 
     let report = scene.recover(1, json!({ "lost": [], "discard_damaged": true })).await;
@@ -42,7 +42,7 @@ async fn a_majority_that_is_lost_to_damage_is_recovered_without_removing_a_node(
 async fn a_damaged_last_copy_is_deleted_only_if_the_operator_says_so() {
     let mut scene = Scene::new(3).await;
     let partition = scene.topic_on("orders", &[3, 1]).await;
-    let group = scene.nodes[&1].rooms().image().topic("orders").unwrap().partitions[0].group;
+    let group = scene.nodes[&1].handles().image().topic("orders").unwrap().partitions[0].group;
     scene.kill(&[3]).await;
     quarantine(&mut scene, group, &[1]).await;
     let disk = scene.world.disks[&1].clone();
@@ -57,7 +57,7 @@ async fn a_damaged_last_copy_is_deleted_only_if_the_operator_says_so() {
     assert_eq!(disk.durable_last(group), Some(last));
 
     scene.recover(2, json!({ "lost": [3], "allow_empty": true, "discard_damaged": true })).await;
-    let offset = append(&scene.rooms(), partition, "after").await.base_offset;
+    let offset = append(&scene.handles(), partition, "after").await.base_offset;
     scene.replicated(partition, offset + 1).await;
     scene.end().await;
 }
@@ -67,7 +67,7 @@ async fn a_shard_with_a_bad_sector_continues_from_its_memory() {
     let mut scene = Scene::new(3).await;
     let partition = scene.topic_on("orders", &[1, 2, 3]).await;
     commit(&scene, partition, 1).await;
-    let survivor = scene.nodes[&1].rooms().clone();
+    let survivor = scene.nodes[&1].handles().clone();
     let (_, shard) = shard_of(&survivor, "g");
     let has_group = |raft: raft::Group| raft.coordinator(|shard| shard.group("g").is_some());
     eventually("the survivor has the offset", || replica(&survivor, shard.group).and_then(has_group) == Some(true))
@@ -88,10 +88,10 @@ async fn a_replica_that_cannot_be_forced_does_not_keep_other_partitions_offline(
     scene.topic_on("damaged", &[3, 1]).await;
     let other = scene.topic_on("other", &[3, 2]).await;
     scene.kill(&[3]).await;
-    let group = scene.nodes[&1].rooms().image().topic("damaged").unwrap().partitions[0].group;
+    let group = scene.nodes[&1].handles().image().topic("damaged").unwrap().partitions[0].group;
     eventually("the state is unreadable", || scene.world.disks[&1].add_bad_sector_in_rows(group, RowKind::State)).await;
 
     scene.v1(2).await.refuses(503, RECOVER, &json!({ "lost": [3] }), "damaged-0").await;
-    append(&scene.rooms(), other, "after").await;
+    append(&scene.handles(), other, "after").await;
     scene.end().await;
 }

@@ -231,7 +231,7 @@ async fn a_waiting_member_that_falls_into_debt_gives_up_its_turn() {
 
     alter(&mut queue.admin, "user consumer_byte_rate=1").await;
     let same_user = Caller::owner().as_principal(Principal::Anonymous);
-    queue.node.rooms().access.throttle_of(&same_user).spend(Rate::Consume, 1_000);
+    queue.node.handles().access.throttle_of(&same_user).spend(Rate::Consume, 1_000);
     queue.write(0, 1).await;
     let (_, throttled) = ann.client.receive::<ShareFetchResponse>(2).await;
     assert_eq!((acquired(&throttled), throttled.throttle_time_ms), (Vec::new(), 1_000));

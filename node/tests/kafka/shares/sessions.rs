@@ -181,9 +181,9 @@ async fn members_with_random_ids_leave_nothing_behind() {
 
     assert!(describe(&mut queue.admin).await.members.is_empty());
     queue.reaches(MEMBERS, 0).await;
-    let rooms = queue.node.rooms();
-    let image = rooms.log.image();
+    let handles = queue.node.handles();
+    let image = handles.log.image();
     let stream = StreamHandle::of_partition(&image, image.topic(TOPIC).unwrap(), PartitionIndex(0)).unwrap();
     let cursor = Permit::node(stream.cursor(GROUP.as_str()));
-    assert!(rooms.queues.delivery().consumers().consumers_of(&cursor).await.unwrap().is_empty());
+    assert!(handles.queues.delivery().consumers().consumers_of(&cursor).await.unwrap().is_empty());
 }

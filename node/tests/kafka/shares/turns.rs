@@ -20,7 +20,7 @@ async fn freed_locks_go_to_the_member_that_waits() {
 
     let request = ShareFetchRequest { max_wait_ms: 60_000, ..bob.request() };
     bob.client.send(2, &request).await;
-    let delivery = queue.node.rooms().queues.delivery();
+    let delivery = queue.node.handles().queues.delivery();
     let image = delivery.image();
     let log = StreamHandle::of_partition(&image, image.topic(TOPIC).expect("the topic"), PartitionIndex(0));
     let cursor = log.expect("a partition").cursor(GROUP.as_str());

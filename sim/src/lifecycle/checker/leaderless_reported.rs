@@ -119,7 +119,7 @@ impl Watcher<'_> {
     /// Whether the host's process knows all groups, and had run long enough at `asked` to know which nodes are down.
     fn is_informed(&self, world: &World, host: u32, asked: Duration) -> bool {
         let has_run = world.host(host).run.as_ref().is_some_and(|run| run.running_since + self.grace <= asked);
-        has_run && world.rooms(host).is_some_and(|rooms| rooms.image().version == world.image.version)
+        has_run && world.handles(host).is_some_and(|handles| handles.image().version == world.image.version)
     }
 }
 

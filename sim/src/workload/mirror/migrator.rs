@@ -13,10 +13,10 @@ use model::mirror::{MirrorChange, MirrorRefusal};
 use node_base::PartitionRef;
 use node_cluster::access::Caller;
 use node_delivery::mirrors::{self, MirrorError, MirrorStatus, MirrorStep};
+use node_services::handles::NodeHandles;
 use node_services::migrations::{
     self, Migration, MigrationAction, MigrationError, MigrationSource, PartitionStep, StepResult,
 };
-use node_services::rooms::Rooms;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
@@ -71,7 +71,7 @@ impl Migrator {
     pub async fn act(&self, action: MigrationAction) {
         loop {
             let sent = action.clone();
-            match self.calls.ask(ACTION_TIMEOUT, move |rooms| send_action(rooms, sent).boxed()).await {
+            match self.calls.ask(ACTION_TIMEOUT, move |handles| send_action(handles, sent).boxed()).await {
                 Some(Ok(migration)) => return self.epoch.set(migration.map_or(0, |migration| migration.epoch)),
                 Some(Err(MigrationError::NotFound(_))) if matches!(action, MigrationAction::Finish { .. }) => return,
                 failure => self.back_off(format!("{action:?}: {failure:?}")).await,
@@ -87,7 +87,7 @@ impl Migrator {
     pub async fn step(&self, log: Partition, with_epoch: impl Fn(u64) -> MirrorStep) -> Result<MirrorStatus> {
         loop {
             let step = with_epoch(self.epoch.get());
-            match self.calls.ask(STEP_TIMEOUT, move |rooms| send_step(rooms, log, step).boxed()).await {
+            match self.calls.ask(STEP_TIMEOUT, move |handles| send_step(handles, log, step).boxed()).await {
                 Some(Ok(status)) => return Ok(status),
                 // A start has raised the epoch, and its response is late or lost.
                 Some(Err(MirrorError::Refused(MirrorRefusal::Fenced { epoch }))) => self.epoch.set(epoch),
@@ -101,22 +101,22 @@ impl Migrator {
 
     /// Sends the step once and straight to the partition, as a node with an outdated metadata image does.
     pub async fn is_accepted(&self, log: Partition, step: MirrorStep) -> bool {
-        self.calls.ask(STEP_TIMEOUT, move |rooms| send_unchecked(rooms, log, step).boxed()).await == Some(true)
+        self.calls.ask(STEP_TIMEOUT, move |handles| send_unchecked(handles, log, step).boxed()).await == Some(true)
     }
 }
 
-async fn send_action(rooms: Rooms, action: MigrationAction) -> Result<Option<Migration>, MigrationError> {
-    Box::pin(migrations::change(&rooms.cluster, &Caller::owner(), MIGRATION, action.into())).await
+async fn send_action(handles: NodeHandles, action: MigrationAction) -> Result<Option<Migration>, MigrationError> {
+    Box::pin(migrations::change(&handles.cluster, &Caller::owner(), MIGRATION, action.into())).await
 }
 
-async fn send_step(rooms: Rooms, log: Partition, step: MirrorStep) -> StepResult {
+async fn send_step(handles: NodeHandles, log: Partition, step: MirrorStep) -> StepResult {
     let steps = vec![PartitionStep { topic: log.topic.to_owned(), partition: log.index, step }];
-    let results = Box::pin(migrations::steps(&rooms.cluster, &Caller::owner(), MIGRATION, steps)).await;
+    let results = Box::pin(migrations::steps(&handles.cluster, &Caller::owner(), MIGRATION, steps)).await;
     results.map_err(|error| MirrorError::Unavailable(error.to_string()))?.remove(0)
 }
 
-async fn send_unchecked(rooms: Rooms, log: Partition, step: MirrorStep) -> bool {
-    let Some(topic) = rooms.image().topic(log.topic).map(|topic| topic.id) else { return false };
+async fn send_unchecked(handles: NodeHandles, log: Partition, step: MirrorStep) -> bool {
+    let Some(topic) = handles.image().topic(log.topic).map(|topic| topic.id) else { return false };
     let partition = PartitionRef { topic, index: PartitionIndex(log.index) };
-    Box::pin(mirrors::send(&rooms.log, partition, step)).await.is_ok()
+    Box::pin(mirrors::send(&handles.log, partition, step)).await.is_ok()
 }

@@ -25,7 +25,7 @@ const RIVALS: [&str; 3] = ["rival-a", "rival-b", "rival-c"];
 
 /// Makes the streams, and publishes to `news` and `parcels`.
 pub async fn write(mut client: Client, of_parcels: Client, calls: RoomCalls) {
-    while !calls.succeeds(|rooms| ready(rooms.image().require(Level::V5).is_ok()).boxed()).await {
+    while !calls.succeeds(|handles| ready(handles.image().require(Level::V5).is_ok()).boxed()).await {
         if now() >= writing_end() {
             return;
         }

@@ -16,7 +16,7 @@ use model::{At, Out};
 use node_cluster::access::Caller;
 use node_delivery::LoadStep;
 use node_queues::{RestoreRequest, StreamDeclaration};
-use node_services::rooms::Rooms;
+use node_services::handles::NodeHandles;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use storage::codec;
@@ -48,7 +48,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
     for attempt in 0.. {
         name = format!("restored-{attempt}");
         let (name, outline) = (name.clone(), copy.outline());
-        if calls.succeeds(move |rooms| begin(rooms, name, outline, has_subjects).boxed()).await {
+        if calls.succeeds(move |handles| begin(handles, name, outline, has_subjects).boxed()).await {
             break;
         }
         if now() >= writing_end() {
@@ -64,7 +64,7 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
             client.pause(if now() < writing_end() { 200..2_000 } else { 1..20 }).await;
             let sending = || {
                 let (name, bytes) = (name.clone(), codec::encode(&step));
-                calls.succeeds(move |rooms| send(rooms, name, bytes).boxed())
+                calls.succeeds(move |handles| send(handles, name, bytes).boxed())
             };
             while !sending().await {
                 client.pause(100..300).await;
@@ -133,17 +133,17 @@ fn position(copy: &PartitionMachine, offset: i64) -> Position {
     Position { offset, id: copy.stream().id_of(offset, TIME_MS + offset) }
 }
 
-async fn begin(rooms: Rooms, name: String, outline: Outline, has_subjects: bool) -> bool {
+async fn begin(handles: NodeHandles, name: String, outline: Outline, has_subjects: bool) -> bool {
     let limits = StreamLimits { window_ms: TIME_MS, ..StreamLimits::default() };
     let rules = has_subjects.then(|| SubjectStream { subjects: vec![name.clone()], limits, note: String::new() });
     let stream = StreamDeclaration { vhost: DEFAULT_VHOST.to_owned(), name, rules };
-    let request = RestoreRequest { cluster_id: rooms.image().cluster_id.clone(), stream, outline, dry_run: false };
-    rooms.queues.restore().begin(&Caller::owner(), request).await.is_ok()
+    let request = RestoreRequest { cluster_id: handles.image().cluster_id.clone(), stream, outline, dry_run: false };
+    handles.queues.restore().begin(&Caller::owner(), request).await.is_ok()
 }
 
-async fn send(rooms: Rooms, name: String, step: Bytes) -> bool {
-    let Some(queue) = rooms.queues.topology().queue(DEFAULT_VHOST, &name) else { return false };
-    rooms.queues.restore().advance(&Caller::owner(), queue.topic, step).await.is_ok()
+async fn send(handles: NodeHandles, name: String, step: Bytes) -> bool {
+    let Some(queue) = handles.queues.topology().queue(DEFAULT_VHOST, &name) else { return false };
+    handles.queues.restore().advance(&Caller::owner(), queue.topic, step).await.is_ok()
 }
 
 /// The entries, and the ids of the pending ones.

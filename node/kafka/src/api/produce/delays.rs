@@ -36,10 +36,10 @@ pub(super) async fn delay_redirects(call: &Call, topics: &mut [Topic<Outcome>], 
                 sleep_until(delay_end(KAFKA_GO_DELAY)).await;
             }
 
-            let named = call.rooms().image().topic(name.as_str()).map(|topic| topic.id);
+            let named = call.handles().image().topic(name.as_str()).map(|topic| topic.id);
             let topic = named.unwrap_or(TopicId(id.to_bytes()));
             let partition = PartitionRef { topic, index: PartitionIndex(*index) };
-            let successor = await_successor(&call.rooms().log, partition, delay_end(SUCCESSOR_TIMEOUT)).await;
+            let successor = await_successor(&call.handles().log, partition, delay_end(SUCCESSOR_TIMEOUT)).await;
             failure.leader = successor.or(failure.leader);
         }
     }

@@ -32,7 +32,7 @@ async fn a_waiting_fetch_gets_a_released_record_after_a_growing_delay() {
 
     let caller = Caller::owner();
     for delay_ms in [2_000, 4_000, 8_000, 9_000] {
-        let released_ms = scene.rooms.clock().wall_ms();
+        let released_ms = scene.handles.clock().wall_ms();
         assert_eq!(acknowledge(&session, 0, RELEASE).await, Ok(()));
         let mut fetch = session.fetch(&caller, fetched(JOBS));
         fetch.acquire(LIMIT).await;
@@ -41,7 +41,7 @@ async fn a_waiting_fetch_gets_a_released_record_after_a_growing_delay() {
             fetch.acquire(LIMIT).await;
         }
         fetch.finish().1.note_sent();
-        let waited_ms = scene.rooms.clock().wall_ms() - released_ms;
+        let waited_ms = scene.handles.clock().wall_ms() - released_ms;
         assert!((delay_ms..delay_ms + 900).contains(&waited_ms), "{waited_ms} ms instead of {delay_ms}");
     }
 
@@ -63,8 +63,8 @@ async fn the_delay_after_a_disconnect_survives_a_restart_and_blocks_no_other_rec
     drop(session);
     scene.append(JOBS).await;
     assert_eq!(acquire(&scene.session(), JOBS).await, [(1, 1)]);
-    let Scene { node, rooms } = scene;
-    drop(rooms);
+    let Scene { node, handles } = scene;
+    drop(handles);
     node.stop().await;
 
     let scene = Scene::of(serving_with(disk, clock).await);

@@ -12,25 +12,31 @@ const SWEEP: Duration = Duration::from_secs(20);
 
 impl Scene {
     async fn delete_group(&self) {
-        self.rooms.shares.delete_group(Permit::node(GroupName(GROUP))).await.unwrap();
+        self.handles.shares.delete_group(Permit::node(GroupName(GROUP))).await.unwrap();
     }
 
     /// Only the first step of a deletion.
     async fn begin_deletion(&self) {
-        self.rooms.groups.group_command(GROUP, Permit::node(Command::DeleteGroup(GROUP.to_owned()))).await.unwrap();
+        self.handles.groups.group_command(GROUP, Permit::node(Command::DeleteGroup(GROUP.to_owned()))).await.unwrap();
     }
 
     /// As a fetch does that has asked the coordinator just before a deletion.
     async fn open_late(&self, rules: Rules) {
         let cursor = Permit::node(self.cursor());
-        self.rooms.queues.delivery().consumers().open_with(&cursor, CursorStart::Offset(0), rules, None).await.unwrap();
+        self.handles
+            .queues
+            .delivery()
+            .consumers()
+            .open_with(&cursor, CursorStart::Offset(0), rules, None)
+            .await
+            .unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn offsets_change_only_while_the_group_is_empty() {
     let scene = Scene::new().await;
-    let (shares, owner) = (&scene.rooms.shares, Caller::owner());
+    let (shares, owner) = (&scene.handles.shares, Caller::owner());
     assert_eq!(shares.delete_offsets(&owner, GROUP, &[JOBS.topic]).await, Ok(vec![Err(ShareError::NoOffsets)]));
     assert_eq!(shares.delete_offsets(&owner, "nobody", &[]).await, Err(Code::GroupIdNotFound.into()));
     let session = scene.started().await;
@@ -49,7 +55,7 @@ async fn offsets_change_only_while_the_group_is_empty() {
     let who = Who { group: GROUP.to_owned(), member: "ann".to_owned(), ..Who::default() };
     let names = Some(vec!["orders".to_owned()]);
     let join = ShareHeartbeat { who, client_id: String::new(), client_host: String::new(), names };
-    scene.rooms.groups.share_heartbeat(Permit::node(join)).await.unwrap();
+    scene.handles.groups.share_heartbeat(Permit::node(join)).await.unwrap();
     assert_eq!(shares.alter_offsets(&owner, GROUP, &[(JOBS, 0)]).await, Err(Code::NonEmptyGroup.into()));
     assert_eq!(shares.delete_offsets(&owner, GROUP, &[JOBS.topic]).await, Err(Code::NonEmptyGroup.into()));
     scene.node.stop().await;
@@ -64,7 +70,7 @@ async fn a_session_gets_nothing_without_its_group_and_follows_a_new_group_and_to
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 
     scene.delete_group().await;
-    assert_eq!(scene.rooms.groups.share_group(GROUP).await, Ok(None));
+    assert_eq!(scene.handles.groups.share_group(GROUP).await, Ok(None));
     assert_eq!(acknowledge(&session, 0, LeaseVerdict::Accept).await, Err(ShareError::NotHeld));
     // One attempt may only find that the cursor is closed. The next asks the coordinator.
     for _ in 0..2 {
@@ -113,13 +119,13 @@ async fn the_next_coordinator_finishes_a_deletion() {
     scene.started().await;
     scene.begin_deletion().await;
     assert!(scene.view().await.is_some());
-    let Scene { node, rooms } = scene;
-    drop(rooms);
+    let Scene { node, handles } = scene;
+    drop(handles);
     node.stop().await;
 
     let scene = Scene::of(serving(disk).await);
     sleep(SWEEP).await;
-    assert_eq!(scene.rooms.groups.share_group(GROUP).await, Ok(None));
+    assert_eq!(scene.handles.groups.share_group(GROUP).await, Ok(None));
     assert_eq!(scene.view().await, None);
     scene.node.stop().await;
 }

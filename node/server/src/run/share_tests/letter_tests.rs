@@ -27,10 +27,10 @@ impl Scene {
     }
 
     async fn letter(&self, offset: i64) -> Record {
-        let partition = Permit::node(PartitionRef { topic: self.rooms.image().topic(TARGET).unwrap().id, ..JOBS });
+        let partition = Permit::node(PartitionRef { topic: self.handles.image().topic(TARGET).unwrap().id, ..JOBS });
         let isolation = Isolation::Committed;
         let read = ReadRequest { partition, offset, max_bytes: 1, leader_epoch: None, at_least_one: true, isolation };
-        record(&placed(&self.rooms.log.read(read).await.unwrap().batches[0]), offset).unwrap()
+        record(&placed(&self.handles.log.read(read).await.unwrap().batches[0]), offset).unwrap()
     }
 }
 
@@ -76,7 +76,7 @@ async fn a_full_target_holds_up_only_the_letters() {
     let arguments = Arguments { max_length: Some(1), overflow: Overflow::RejectPublish, ..Arguments::default() };
     let spec = QueueSpec { arguments, ..QueueSpec::default() };
     let queue =
-        scene.rooms.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, TARGET, spec).await.unwrap();
+        scene.handles.queues.topology().declare_queue(&Caller::owner(), DEFAULT_VHOST, TARGET, spec).await.unwrap();
     scene.enable_target().await;
     scene.configure(DEAD_LETTER_TOPIC, TARGET).await;
 
@@ -87,7 +87,7 @@ async fn a_full_target_holds_up_only_the_letters() {
     let queue = Permit::node(queue);
     for waiting in [2, 1, 0] {
         assert_eq!(scene.waiting_letters().await, waiting);
-        assert_eq!(scene.rooms.queues.delivery().queues().purge(&queue).await, Ok(1));
+        assert_eq!(scene.handles.queues.delivery().queues().purge(&queue).await, Ok(1));
     }
     scene.node.stop().await;
 }

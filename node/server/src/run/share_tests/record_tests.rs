@@ -17,14 +17,14 @@ async fn release(session: &ShareSession, partition: PartitionRef, first: i64, la
 async fn what_compaction_drops_is_not_delivered_again_and_the_rest_keeps_its_count() {
     let scene = Scene::new().await;
     let session = scene.started().await;
-    let now_ms = scene.rooms.clock().wall_ms();
+    let now_ms = scene.handles.clock().wall_ms();
     let mut batch = BatchBuilder::new(Compression::None);
     for _ in 0..4 {
         batch.push(now_ms, Some(b"key"), Some(b"job"));
     }
     let mut batch = batch.build().unwrap();
     let append = AppendRequest { partition: JOBS, batches: vec![batch.clone()], begin: None, timeout: WAIT_TIMEOUT };
-    scene.rooms.log.append(append).await.unwrap();
+    scene.handles.log.append(append).await.unwrap();
     assert_eq!(acquire(&session, JOBS).await.len(), 4);
     for _ in 4..6 {
         scene.append(JOBS).await;
@@ -33,7 +33,7 @@ async fn what_compaction_drops_is_not_delivered_again_and_the_rest_keeps_its_cou
     let bytes = Batch::take(&mut batch).unwrap().thin(0, 1, 1 << 20, |record| record.offset % 2 == 0).unwrap().unwrap();
     let relocation =
         Relocation { after: 0, from: 0, to: 5, batches: vec![MovedBatch { bytes, horizon_ms: NO_HORIZON }] };
-    let raft = scene.rooms.router.raft(scene.cursor().stream.group()).unwrap();
+    let raft = scene.handles.router.raft(scene.cursor().stream.group()).unwrap();
     let proposed = raft.propose(vec![relocation.payload(now_ms)]).await.remove(0).unwrap();
     assert!(matches!(proposed.reply, model::Reply::Relocated(true)));
 
@@ -46,7 +46,7 @@ async fn what_compaction_drops_is_not_delivered_again_and_the_rest_keeps_its_cou
 #[tokio::test(start_paused = true)]
 async fn removed_and_trimmed_records_are_not_delivered_and_keep_no_lock() {
     let scene = Scene::new().await;
-    let (queues, owner) = (&scene.rooms.queues, Caller::owner());
+    let (queues, owner) = (&scene.handles.queues, Caller::owner());
     scene.configure("share.auto.offset.reset", "earliest").await;
     queues.streams().create(&owner, "events").await.unwrap();
     let stream = queues.streams().get("events").unwrap().unwrap();
@@ -84,8 +84,8 @@ async fn a_new_leader_recalls_a_last_delivery_although_no_member_returns() {
     release(&session, JOBS, 0, 0).await;
     assert_eq!(acquire(&session, JOBS).await, [(0, 2)]);
     let lock = Duration::from_millis(session.lock_ms().unsigned_abs());
-    let Scene { node, rooms } = scene;
-    drop((session, rooms));
+    let Scene { node, handles } = scene;
+    drop((session, handles));
     node.stop().await;
 
     let scene = Scene::of(serving(disk).await);
@@ -104,7 +104,7 @@ async fn no_seek_gives_a_held_record_to_a_second_member() {
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
 
     let cursor = Permit::node(scene.cursor());
-    assert!(scene.rooms.queues.delivery().consumers().seek_cursor(&cursor, CursorStart::Offset(0)).await.is_err());
+    assert!(scene.handles.queues.delivery().consumers().seek_cursor(&cursor, CursorStart::Offset(0)).await.is_err());
     assert_eq!(acquire(&scene.session(), JOBS).await, []);
     scene.node.stop().await;
 }
@@ -146,7 +146,7 @@ async fn while_a_partition_opens_another_acknowledges_but_locks_nothing() {
     assert_eq!(acquire(&session, JOBS).await, [(0, 1)]);
     scene.append(JOBS).await;
 
-    scene.rooms.router.remove(scene.rooms.groups.shard(GROUP).unwrap());
+    scene.handles.router.remove(scene.handles.groups.shard(GROUP).unwrap());
     let mut partitions = [JOBS, other].map(fetched).concat();
     partitions[0].acknowledgements.push(Acknowledgement { first: 0, last: 0, verdict: LeaseVerdict::Accept });
     let meanwhile = async {

@@ -15,7 +15,7 @@ async fn add_partition(scene: &Scene) {
 }
 
 fn log_start(scene: &Scene, partition: PartitionRef) -> i64 {
-    scene.rooms.log.led_partition(partition, None).unwrap().raft().partition(|machine| machine.log_start()).unwrap()
+    scene.handles.log.led_partition(partition, None).unwrap().raft().partition(|machine| machine.log_start()).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -36,7 +36,7 @@ async fn a_group_pins_every_partition_of_its_topics_and_no_other_topic() {
     assert_eq!(scene.offsets().await, [0, 1].map(|lag| ShareOffset { start: 0, lag }));
     assert_eq!(acquire(&session, SECOND).await, [(0, 1)]);
 
-    assert_eq!(scene.rooms.shares.delete_offsets(&Caller::owner(), GROUP, &[JOBS.topic]).await, Ok(vec![Ok(())]));
+    assert_eq!(scene.handles.shares.delete_offsets(&Caller::owner(), GROUP, &[JOBS.topic]).await, Ok(vec![Ok(())]));
     sleep(2 * RETENTION_DELAY).await;
     assert_eq!(log_start(&scene, SECOND), 1, "deleted offsets pin nothing");
     scene.node.stop().await;
@@ -48,7 +48,7 @@ async fn the_first_fetch_protects_the_other_partitions_before_their_cursors_open
     add_partition(&scene).await;
     scene.configure("flotilla.pins", "true").await;
     sleep(Duration::from_secs(12)).await;
-    let log = &scene.rooms.log;
+    let log = &scene.handles.log;
     let image = log.image();
     let second = log.led_partition(SECOND, None).unwrap();
     assert!(SharePins::ask(&log.router, &log.peers, &image).await.are_in_place(&image, &second));
@@ -69,7 +69,7 @@ async fn retention_waits_for_an_unavailable_coordinator_until_pins_are_disabled(
     scene.configure("flotilla.pins", "true").await;
     scene.started().await;
     sleep(Duration::from_secs(10)).await;
-    scene.rooms.router.remove(scene.rooms.groups.shard(GROUP).unwrap());
+    scene.handles.router.remove(scene.handles.groups.shard(GROUP).unwrap());
 
     add_partition(&scene).await;
     scene.append_aged(SECOND, EXPIRED_MS).await;
@@ -77,7 +77,7 @@ async fn retention_waits_for_an_unavailable_coordinator_until_pins_are_disabled(
     sleep(RETENTION_DELAY).await;
     assert_eq!(log_start(&scene, SECOND), 0);
     assert_eq!(log_start(&scene, single), 1, "a topic with one partition needs no coordinator");
-    let findings = Box::pin(scene.rooms.monitor.health()).await;
+    let findings = Box::pin(scene.handles.monitor.health()).await;
     let cause = "share group workers has `flotilla.pins=true` and no coordinator";
     assert!(findings.iter().any(|finding| finding.advice().contains(cause)), "{findings:?}");
 
@@ -96,10 +96,10 @@ async fn without_pins_the_records_of_an_added_partition_count_as_lost() {
     scene.append_aged(SECOND, EXPIRED_MS).await;
     sleep(RETENTION_DELAY).await;
 
-    let image = scene.rooms.image();
+    let image = scene.handles.image();
     let cursor =
         StreamHandle::of_partition(&image, image.topic("orders").unwrap(), SECOND.index).unwrap().cursor(GROUP);
-    let view = scene.rooms.queues.delivery().consumers().describe_cursor(&Permit::node(cursor)).await.unwrap();
+    let view = scene.handles.queues.delivery().consumers().describe_cursor(&Permit::node(cursor)).await.unwrap();
     assert_eq!(view.progress.lost, 1);
     scene.node.stop().await;
 }

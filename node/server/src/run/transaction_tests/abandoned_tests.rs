@@ -39,7 +39,7 @@ async fn a_restarted_leader_tells_a_retry_from_a_reused_sequence_number() {
     node.stop().await;
 
     let node = serving(disk).await;
-    client.rooms = node.rooms().clone();
+    client.handles = node.handles().clone();
     sleep(10 * SECOND).await;
     assert_eq!(write_on(&client, 1, 0, &["aborted"]).await, REUSED);
     assert_eq!(write_on(&client, 1, 1, &["other"]).await, REUSED);

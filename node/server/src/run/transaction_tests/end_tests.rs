@@ -18,7 +18,7 @@ async fn an_abort_after_a_challenged_add_succeeds_and_a_late_commit_stays_reject
     node.stop().await;
 
     let node = serving(disk).await;
-    abandoned.rooms = node.rooms().clone();
+    abandoned.handles = node.handles().clone();
     sleep(10 * SECOND).await;
     let mut client = Client { connection: 2, ..abandoned.clone() };
     assert_eq!(client.add(0).await, REPEAT);
@@ -60,7 +60,7 @@ async fn an_abort_that_may_refer_to_a_committed_transaction_never_succeeds() {
 
     let id = Permit::node(TransactionalId(ID));
     let init = InitProducer { id, timeout_ms: 60_000, current: Some(client.producer), connection: 2 };
-    client.producer = client.rooms.groups.init_producer(init).await.unwrap();
+    client.producer = client.handles.groups.init_producer(init).await.unwrap();
     commit_one_record(&mut client).await;
     node.stop().await;
 }

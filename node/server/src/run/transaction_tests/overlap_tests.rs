@@ -13,7 +13,7 @@ fn participants(index: i32) -> Participants {
 async fn apply(client: &Client, change: TransactionChange) {
     let command =
         Command::Transaction(Named(TransactionCommand::Change { id: ID.to_owned(), completed: None, change }));
-    client.rooms.groups.group_command(ID, Permit::node(command)).await.unwrap();
+    client.handles.groups.group_command(ID, Permit::node(command)).await.unwrap();
 }
 
 async fn decide(client: &Client, outcome: Outcome) {
@@ -37,7 +37,7 @@ async fn overlapping(node: &Node) -> Client {
 async fn a_predecessor_keeps_its_records_and_offsets_until_its_markers_arrive() {
     let node = serving(SimDisk::new(1)).await;
     let client = overlapping(&node).await;
-    let groups = &client.rooms.groups;
+    let groups = &client.handles.groups;
 
     let early = groups.commit_in_transaction(client.call(), Permit::node(commit_of(6))).await;
     assert_eq!(early, Err(TransactionCode::ConcurrentTransactions.into()));
@@ -62,7 +62,7 @@ async fn a_new_leader_sends_the_markers_of_both_transactions_in_order() {
     node.stop().await;
 
     let node = serving(disk).await;
-    client.rooms = node.rooms().clone();
+    client.handles = node.handles().clone();
     settle().await;
     assert!(client.open_partitions().is_empty());
     assert_eq!(client.offset().await, (Some(5), false));
@@ -74,7 +74,7 @@ async fn a_new_leader_sends_the_markers_of_both_transactions_in_order() {
 async fn a_late_consent_is_ignored() {
     let node = serving(SimDisk::new(1)).await;
     let client = overlapping(&node).await;
-    let groups = &client.rooms.groups;
+    let groups = &client.handles.groups;
     let number = groups.open_transactions_here()[0].oldest.number;
     client.add(0).await.unwrap();
 
@@ -90,7 +90,7 @@ async fn a_late_consent_is_ignored() {
 
 async fn unfinished(client: &Client) -> Vec<String> {
     let mut lines = Vec::new();
-    for row in client.rooms.groups.transactions(TransactionFilter::Unfinished).await.rows {
+    for row in client.handles.groups.transactions(TransactionFilter::Unfinished).await.rows {
         let partitions = Vec::from_iter(row.partitions.iter().map(|one| one.partition));
         lines.push(format!("{} {partitions:?}", row.state));
     }
@@ -106,7 +106,7 @@ async fn an_operator_sees_a_stuck_predecessor_and_all_partitions_that_need_a_mar
     sleep(5 * SECOND).await;
     assert_eq!(unfinished(&client).await, ["PrepareCommit [0]", "Ongoing [1]"]);
     assert_eq!(client.state().await, "PrepareCommit");
-    let to_abort = client.rooms.groups.abort_transaction(&Caller::owner(), ID, true).await.unwrap();
+    let to_abort = client.handles.groups.abort_transaction(&Caller::owner(), ID, true).await.unwrap();
     assert_eq!(to_abort.state, "Ongoing");
 
     decide(&client, Outcome::Abort).await;

@@ -22,7 +22,7 @@ use crate::recovery::Recovery;
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Rooms {
+pub struct NodeHandles {
     pub access: Access,
     pub log: Log,
     pub groups: Groups,
@@ -37,7 +37,7 @@ pub struct Rooms {
     pub recovery: Recovery,
 }
 
-impl Rooms {
+impl NodeHandles {
     /// The counters of the node's store.
     pub fn storage_stats(&self) -> Arc<storage::Stats> {
         self.log_reader.stats()
@@ -67,7 +67,7 @@ impl Rooms {
     }
 }
 
-impl Deref for Rooms {
+impl Deref for NodeHandles {
     type Target = Base;
 
     fn deref(&self) -> &Base {
