@@ -5,7 +5,7 @@ pub use node_cli::*;
 
 /// Parses the command line and runs it.
 pub fn main() -> ExitCode {
-    node_cli::main(crate::DOORS)
+    node_cli::main(crate::PROTOCOLS)
 }
 
 pub mod server {
@@ -13,6 +13,6 @@ pub mod server {
 
     /// Loads the configuration, then runs the node until it is stopped.
     pub fn run(options: Options) -> anyhow::Result<super::ExitCode> {
-        node_cli::server::run(options, crate::DOORS)
+        node_cli::server::run(options, crate::PROTOCOLS)
     }
 }

@@ -15,7 +15,7 @@ pub use node_delivery::mirrors;
 pub use node_queues::{keys, shares, subjects};
 pub use node_server::actors;
 pub use node_services::{handles, monitor, recovery};
-pub use run::{Addresses, DOORS, Error, Node, run};
+pub use run::{Addresses, DOORS, Error, Node, PROTOCOLS, run};
 pub use {
     node_admin as admin, node_amqp as amqp, node_archive as archive, node_base as base, node_cluster as cluster,
     node_console as console, node_delivery as delivery, node_delivery as cursors, node_groups as groups,

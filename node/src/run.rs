@@ -5,16 +5,19 @@ use model::GroupId;
 use node_base::config::{Config, Extras};
 use node_base::seams::Seams;
 pub use node_server::{Addresses, Error};
-use node_services::Doors;
+use node_services::Protocols;
 use node_services::handles::NodeHandles;
 
-pub const DOORS: Doors = Doors {
-    admin: Some(|context| node_admin::door(context, node_console::routes())),
-    kafka: Some(node_kafka::door),
-    redis: Some(node_redis::door),
-    nats: Some(node_nats::door),
-    amqp: Some(node_amqp::door),
+pub const PROTOCOLS: Protocols = Protocols {
+    admin: Some(|context| node_admin::run_listener(context, node_console::routes())),
+    kafka: Some(node_kafka::run_listener),
+    redis: Some(node_redis::run_listener),
+    nats: Some(node_nats::run_listener),
+    amqp: Some(node_amqp::run_listener),
 };
+
+/// The released name of [`PROTOCOLS`].
+pub const DOORS: Protocols = PROTOCOLS;
 
 /// Runs a node until `stop` ends, then stops it cleanly.
 ///
@@ -34,7 +37,7 @@ impl Node {
 
     /// Like [`Self::start`], with certificate files, a fixed token, or listeners for Redis and NATS.
     pub async fn start_with(config: Config, extras: impl Into<Extras>, seams: Seams) -> Result<Self, Error> {
-        node_server::Node::start(config, extras.into(), seams, DOORS).await.map(Self)
+        node_server::Node::start(config, extras.into(), seams, PROTOCOLS).await.map(Self)
     }
 
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use model::GroupId;
 use node_base::config::{Config, Extras};
 use node_base::seams::Seams;
 use node_server::Node;
-use node_services::Doors;
+use node_services::Protocols;
 use node_services::handles::NodeHandles;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
@@ -19,12 +19,12 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// No workload uses the admin port. The lifecycle simulation calls its routes in memory.
-const DOORS: Doors = Doors {
+const PROTOCOLS: Protocols = Protocols {
     admin: None,
-    kafka: Some(node_kafka::door),
-    redis: Some(node_redis::door),
-    nats: Some(node_nats::door),
-    amqp: Some(node_amqp::door),
+    kafka: Some(node_kafka::run_listener),
+    redis: Some(node_redis::run_listener),
+    nats: Some(node_nats::run_listener),
+    amqp: Some(node_amqp::run_listener),
 };
 
 /// An order from the world to a running node.
@@ -116,7 +116,7 @@ async fn run(
     handles: Arc<Mutex<Option<NodeHandles>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
-    let mut node = Node::start(config, extras, seams, DOORS).await.map_err(|error| error.to_string())?;
+    let mut node = Node::start(config, extras, seams, PROTOCOLS).await.map_err(|error| error.to_string())?;
     *handles.lock() = Some(node.handles().clone());
     let ended = loop {
         tokio::select! { biased;

@@ -9,7 +9,7 @@ const USER: &str = "tenant";
 const PASSWORD: &str = "the-password-of-the-tenant";
 
 #[test]
-fn a_user_gets_one_rate_over_four_doors_and_a_wait_loses_nothing() {
+fn a_user_gets_one_rate_over_four_protocols_and_a_wait_loses_nothing() {
     let _turn = crate::turn();
     let mut servers = Servers::new(1, &[]).with_redis().with_nats();
     servers.start_all();

@@ -47,7 +47,7 @@ const MODULE_LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     ("node/archive", &[&["backup"], &["archive"]]),
     ("node/queues", &[&["queues"], &["keys", "shares", "subjects"]]),
-    ("node/services", &[&["migrations", "monitor", "recovery"], &["handles"], &["doors", "manifest"]]),
+    ("node/services", &[&["migrations", "monitor", "recovery"], &["handles"], &["protocols", "manifest"]]),
 ];
 
 /// A dependency, and the only places that may name it.

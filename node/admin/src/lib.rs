@@ -51,7 +51,7 @@ use axum::Router;
 use futures::FutureExt;
 use node_base::seams::{Listener, Stop};
 use node_base::tasks::Task;
-use node_services::DoorContext;
+use node_services::ListenerContext;
 use node_services::handles::NodeHandles;
 
 pub use gathered::INCOMPLETE;
@@ -67,8 +67,8 @@ pub use {
     users::{UserChanged, UserReport},
 };
 
-/// The admin port's entry of [`node_services::Doors`], given the routes of the console.
-pub fn door(context: DoorContext, console: Router<NodeHandles>) -> Task {
+/// The admin port's entry of [`node_services::Protocols`], given the routes of the console.
+pub fn run_listener(context: ListenerContext, console: Router<NodeHandles>) -> Task {
     Box::pin(async move {
         if let Err(error) = serve(context.handles, console, context.listener, context.stop).await {
             tracing::error!(%error, "the admin listener failed");

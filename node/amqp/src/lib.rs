@@ -16,7 +16,7 @@ use node_cluster::Cluster;
 use node_cluster::access::Access;
 use node_cluster::listening::{Budget, ClientListener};
 use node_queues::Queues;
-use node_services::DoorContext;
+use node_services::ListenerContext;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 mod alarm;
@@ -58,9 +58,9 @@ impl Deref for AmqpHandles {
     }
 }
 
-/// This protocol's entry of [`node_services::Doors`].
-pub fn door(context: DoorContext) -> Task {
-    let DoorContext { handles, budget, listener, stop, .. } = context;
+/// This protocol's entry of [`node_services::Protocols`].
+pub fn run_listener(context: ListenerContext) -> Task {
+    let ListenerContext { handles, budget, listener, stop, .. } = context;
     let handles = AmqpHandles { access: handles.access, queues: handles.queues, cluster: handles.cluster };
     Box::pin(serve(handles, budget, listener, stop))
 }

@@ -504,8 +504,8 @@ impl Metrics {
         }
     }
 
-    pub fn api(&self, door: ListenerLabel, api: &'static str) -> ApiMetrics {
-        let label = ApiLabel { protocol: door.listener, api: api.into() };
+    pub fn api(&self, listener: ListenerLabel, api: &'static str) -> ApiMetrics {
+        let label = ApiLabel { protocol: listener.listener, api: api.into() };
         ApiMetrics {
             seconds: self.requests.get_or_create_owned(&label),
             errors: self.request_errors.get_or_create_owned(&label),

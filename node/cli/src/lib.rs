@@ -36,7 +36,7 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use node_services::Doors;
+use node_services::Protocols;
 use node_tools::credentials::{self, Login};
 use node_tools::output::Format;
 use node_tools::{apply, context, grammar, init};
@@ -183,8 +183,8 @@ impl<V: Subcommand> Noun<V> {
     }
 }
 
-/// Parses the command line and runs it. `flotilla server` opens `doors`.
-pub fn main(doors: Doors) -> ExitCode {
+/// Parses the command line and runs it. `flotilla server` opens `protocols`.
+pub fn main(protocols: Protocols) -> ExitCode {
     let chosen = context::choose();
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == completion::HOOK) {
@@ -207,7 +207,7 @@ pub fn main(doors: Doors) -> ExitCode {
         || matches!(&cli.command, Command::Migrate(options) if options.is_dry_run());
     let chosen = if asks_nobody { Ok(()) } else { chosen.and_then(|()| log_in(&matches)) };
     let is_login_unusable = chosen.is_err();
-    match chosen.and_then(|()| run(cli.command, doors)) {
+    match chosen.and_then(|()| run(cli.command, protocols)) {
         Ok(code) => code,
         Err(error) => {
             output::note(format!("error: {error:#}"));
@@ -260,11 +260,11 @@ fn log_in(root: &ArgMatches) -> anyhow::Result<()> {
     context::log_in(Login::from_arg_matches(verb)?, command, is_given("admin") || is_given("bootstrap"))
 }
 
-fn run(command: Command, doors: Doors) -> anyhow::Result<ExitCode> {
+fn run(command: Command, protocols: Protocols) -> anyhow::Result<ExitCode> {
     match command {
         Command::Dev(options) => on_runtime(dev::run(options)),
         Command::Init(options) => on_runtime(init::run(options)),
-        Command::Server(options) => server::run(options, doors),
+        Command::Server(options) => server::run(options, protocols),
         Command::Topic(options) => on_runtime(topic::run(options)),
         Command::Queue(options) => on_runtime(queue::run(options)),
         Command::Exchange(options) => on_runtime(queue::exchange::run(options)),

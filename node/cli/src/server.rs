@@ -22,7 +22,7 @@ use node_base::seams::issuers::IssuerClient;
 use node_base::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
 use node_base::telemetry;
 use node_server::{Error, Node};
-use node_services::Doors;
+use node_services::Protocols;
 use node_tools::{FOLDER_REFUSED, check, credentials, output};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -136,7 +136,7 @@ pub(crate) fn variables() -> anyhow::Result<Vec<(String, String)>> {
 }
 
 /// Loads the configuration, then runs the node until it is stopped.
-pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
+pub fn run(options: Options, protocols: Protocols) -> anyhow::Result<ExitCode> {
     let mut loaded = load(&options.sources()?)?;
     let detected = machine::detect();
     let assumed = loaded.fit_to(detected.divided_among(options.nodes_on_machine.unwrap_or(NonZeroU32::MIN)));
@@ -162,7 +162,8 @@ pub fn run(options: Options, doors: Doors) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers as usize).enable_all().build()?;
     let data = node.data.clone();
     let (watchdog, stop) = Watchdog::start(options.parent_pipe)?;
-    let result = runtime.block_on(Box::pin(serve(node, extras, engine, doors, options.setup_port, &stop, &watchdog)));
+    let result =
+        runtime.block_on(Box::pin(serve(node, extras, engine, protocols, options.setup_port, &stop, &watchdog)));
     runtime.shutdown_background();
     // After these errors the store was never opened here: another process holds its lock.
     let never_opened = matches!(result, Err(Error::Bind { .. } | Error::Storage(storage::Error::Locked(_))));
@@ -222,7 +223,7 @@ async fn serve(
     config: Config,
     extras: Extras,
     engine: RocksAndS3,
-    doors: Doors,
+    protocols: Protocols,
     setup_port: Option<u16>,
     stop: &Stop,
     watchdog: &Watchdog,
@@ -241,7 +242,7 @@ async fn serve(
     // A recheck waits for the other nodes without a time limit.
     let node = tokio::select! {
         biased;
-        node = Node::start(config, extras.clone(), seams, doors) => node?,
+        node = Node::start(config, extras.clone(), seams, protocols) => node?,
         () = stop.stopped(), if extras.recheck => return Ok(()),
     };
     watchdog.observe(node.storage_stats());

@@ -296,7 +296,7 @@ impl Connections {
     /// called [`RegisteredConnection::closed`].
     pub fn register(
         &self,
-        door: ListenerLabel,
+        protocol: ListenerLabel,
         stream: &mut Stream,
     ) -> (RegisteredConnection, oneshot::Receiver<String>) {
         let peer = stream.peer_addr();
@@ -314,7 +314,7 @@ impl Connections {
             client: BTreeMap::new(),
             channels: 0,
         };
-        let report = ClientReport { connection, protocol: door.listener.to_owned(), traffic: None };
+        let report = ClientReport { connection, protocol: protocol.listener.to_owned(), traffic: None };
 
         let meter = stream.meter();
         let first = Sample::of(&meter, Instant::now());

@@ -227,8 +227,8 @@ impl ClusterSecurity {
             };
             let lacks =
                 |one: &&InsecureClient| if switch == SecuritySwitch::Tls { one.lacks_tls } else { one.lacks_login };
-            for InsecureClient { address, door, name, .. } in report.visitors.iter().filter(lacks) {
-                refused.push(format!("{name} from {address}, at the {door} port of node {node}"));
+            for InsecureClient { address, protocol, name, .. } in report.visitors.iter().filter(lacks) {
+                refused.push(format!("{name} from {address}, at the {protocol} port of node {node}"));
             }
         }
         Ok(refused)

@@ -13,7 +13,7 @@ use wire::amqp::ShortStr;
 
 use crate::dialer::Dialer;
 use crate::error::{Error, Result};
-use crate::host::{DOORS, Host, Plan};
+use crate::host::{Host, PROTOCOLS, Plan};
 use crate::link::Login;
 use crate::pipe::{self, HostNet};
 
@@ -87,14 +87,15 @@ fn is_set(loaded: &Loaded, key: &str) -> bool {
 /// Refuses a listener that is asked for, and that no client could reach.
 fn check_listeners(loaded: &Loaded) -> Result<()> {
     let Settings { node: config, redis, nats, kafka_extra, .. } = &loaded.settings;
-    let extra = kafka_extra.bind.iter().map(|one| ("listeners.kafka_extra", Some(one.address), DOORS.kafka.is_some()));
+    let extra =
+        kafka_extra.bind.iter().map(|one| ("listeners.kafka_extra", Some(one.address), PROTOCOLS.kafka.is_some()));
     let usual = [
-        ("listeners.kafka", Some(config.listeners.kafka.bind), DOORS.kafka.is_some()),
-        ("listeners.admin", Some(config.listeners.admin.bind), DOORS.admin.is_some()),
+        ("listeners.kafka", Some(config.listeners.kafka.bind), PROTOCOLS.kafka.is_some()),
+        ("listeners.admin", Some(config.listeners.admin.bind), PROTOCOLS.admin.is_some()),
         ("listeners.peer", Some(config.listeners.peer.bind), true),
-        ("listeners.amqp", config.listeners.amqp.bind, DOORS.amqp.is_some()),
-        ("listeners.redis", redis.bind, DOORS.redis.is_some()),
-        ("listeners.nats", nats.bind, DOORS.nats.is_some()),
+        ("listeners.amqp", config.listeners.amqp.bind, PROTOCOLS.amqp.is_some()),
+        ("listeners.redis", redis.bind, PROTOCOLS.redis.is_some()),
+        ("listeners.nats", nats.bind, PROTOCOLS.nats.is_some()),
     ];
     for (key, bind, is_built) in usual.into_iter().chain(extra) {
         let Some(bind) = bind.filter(|_| is_set(loaded, key)) else { continue };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use node_base::config::settings::Settings;
 use node_base::seams::Seams;
 use node_server::{Addresses, Node};
-use node_services::Doors;
+use node_services::Protocols;
 use node_services::handles::NodeHandles;
 use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, oneshot, watch};
@@ -21,9 +21,10 @@ const READY_TIME: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(2);
 
 #[cfg(feature = "temporary")]
-pub const DOORS: Doors = node::DOORS;
+pub const PROTOCOLS: Protocols = node::PROTOCOLS;
 #[cfg(not(feature = "temporary"))]
-pub const DOORS: Doors = Doors { admin: None, kafka: None, redis: None, nats: None, amqp: Some(node_amqp::door) };
+pub const PROTOCOLS: Protocols =
+    Protocols { admin: None, kafka: None, redis: None, nats: None, amqp: Some(node_amqp::run_listener) };
 
 /// How a node has ended. Set once its store is closed.
 pub type Ended = Arc<SetOnce<Result<()>>>;
@@ -104,7 +105,7 @@ fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>
     let runtime = runtime.worker_threads(workers as usize).thread_name("flotilla").enable_all();
     let runtime = runtime.build().map_err(no_threads)?;
 
-    let started = runtime.block_on(Node::start(config, extras, plan.seams.clone(), DOORS));
+    let started = runtime.block_on(Node::start(config, extras, plan.seams.clone(), PROTOCOLS));
     // After these errors, the store's lock may be another node's.
     let never_opened = matches!(
         started,

@@ -21,7 +21,7 @@ use node_cluster::log::Log;
 use node_cluster::{Cluster, ListenerKind, RegisteredConnection};
 use node_groups::Groups;
 use node_queues::shares::Shares;
-use node_services::DoorContext;
+use node_services::ListenerContext;
 use tokio::sync::{Semaphore, SetOnce};
 use wire::kafka::{ApiKey, ErrorCode, Str};
 
@@ -67,9 +67,9 @@ impl Deref for KafkaHandles {
     }
 }
 
-/// This protocol's entry of [`node_services::Doors`].
-pub fn door(context: DoorContext) -> Task {
-    let DoorContext { handles, extras, budget, listener, stop } = context;
+/// This protocol's entry of [`node_services::Protocols`].
+pub fn run_listener(context: ListenerContext) -> Task {
+    let ListenerContext { handles, extras, budget, listener, stop } = context;
     let (groups, shares) = (handles.groups, handles.shares);
     let handles = KafkaHandles { access: handles.access, log: handles.log, groups, shares, cluster: handles.cluster };
     Box::pin(serve(handles, extras, budget, listener, stop))

@@ -14,7 +14,7 @@ use node_base::{Base, config};
 use node_cluster::Cluster;
 use node_cluster::listening::{Budget, ClientListener};
 use node_queues::subjects::Subjects;
-use node_services::DoorContext;
+use node_services::ListenerContext;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -58,9 +58,9 @@ pub struct NatsHandles {
     pub cluster: Cluster,
 }
 
-/// This protocol's entry of [`node_services::Doors`].
-pub fn door(context: DoorContext) -> Task {
-    let DoorContext { handles, extras, budget, listener, stop } = context;
+/// This protocol's entry of [`node_services::Protocols`].
+pub fn run_listener(context: ListenerContext) -> Task {
+    let ListenerContext { handles, extras, budget, listener, stop } = context;
     let handles = NatsHandles { subjects: handles.subjects, cluster: handles.cluster };
     Box::pin(serve(handles, extras.nats, budget, listener, stop))
 }

@@ -17,7 +17,7 @@ use node_cluster::listening::{Budget, ClientListener};
 use node_queues::Queues;
 use node_queues::keys::Keys;
 use node_queues::subjects::Subjects;
-use node_services::DoorContext;
+use node_services::ListenerContext;
 use tokio::sync::Semaphore;
 
 mod client;
@@ -51,9 +51,9 @@ pub struct RedisHandles {
     pub subjects: Subjects,
 }
 
-/// This protocol's entry of [`node_services::Doors`].
-pub fn door(context: DoorContext) -> Task {
-    let DoorContext { handles, extras, budget, listener, stop } = context;
+/// This protocol's entry of [`node_services::Protocols`].
+pub fn run_listener(context: ListenerContext) -> Task {
+    let ListenerContext { handles, extras, budget, listener, stop } = context;
     let handles = RedisHandles {
         access: handles.access,
         queues: handles.queues,

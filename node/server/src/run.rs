@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod archive_tests;
 mod background;
-mod doors;
+mod listeners;
 mod membership;
 #[cfg(test)]
 mod migration_tests;
@@ -31,7 +31,7 @@ use node_base::peer::memory;
 use node_base::seams::{Seams, Stop, Stopper};
 use node_base::tasks::Tasks;
 use node_cluster::bootstrap::Ports;
-use node_services::Doors;
+use node_services::Protocols;
 use node_services::handles::NodeHandles;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -131,11 +131,11 @@ impl Node {
         config: Config,
         mut extras: Extras,
         seams: Seams,
-        doors: Doors,
+        protocols: Protocols,
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
-            let doors::Listeners { clients, mut peer, addresses } =
-                doors::bind(&config, &mut extras, seams.net.as_ref()).await?;
+            let listeners::Listeners { clients, mut peer, addresses } =
+                listeners::bind(&config, &mut extras, seams.net.as_ref()).await?;
             let redis_address = extras.redis.bind;
             let nats_address = extras.nats.bind;
             addresses.log_start(&config, &extras);
@@ -150,7 +150,7 @@ impl Node {
             let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
             let parts = parts::build_handles(config, extras.clone(), &seams, store, peers, &tasks, addresses)?;
             let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
-            let serving = doors::serve(doors, clients, &parts.handles, &extras, &stop);
+            let serving = listeners::serve(protocols, clients, &parts.handles, &extras, &stop);
 
             let handles = parts.handles.clone();
             let engine = parts.engine.clone();

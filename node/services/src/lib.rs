@@ -6,11 +6,11 @@
 //! - [`migrations`]: records which side of a migration from another broker is active.
 #![forbid(unsafe_code)]
 
-mod doors;
 pub mod handles;
 pub mod manifest;
 pub mod migrations;
 pub mod monitor;
+mod protocols;
 pub mod recovery;
 
-pub use doors::{Door, DoorContext, Doors};
+pub use protocols::{ListenerContext, Protocol, Protocols};

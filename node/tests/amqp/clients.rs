@@ -12,7 +12,7 @@ use wire::amqp::method::{Method, connection};
 
 use crate::amqp::frames::{Frames, listening};
 use crate::amqp::management::{GUEST, get, raw, send};
-use crate::support::node::{Node, start_three_with_extras, start_with_doors, until};
+use crate::support::node::{Node, start_three_with_extras, start_with_protocols, until};
 
 /// Only catches hangs.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,7 +60,7 @@ async fn assert_amqp_is_closed(node: &Node, row: &Value, mut client: Frames) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_connections_of_every_door_are_listed_and_closed_through_another_node() {
+async fn the_connections_of_every_protocol_are_listed_and_closed_through_another_node() {
     let nodes = start().await;
     let here = &nodes[0];
     let there = &nodes[1];
@@ -105,7 +105,7 @@ async fn the_connections_of_every_door_are_listed_and_closed_through_another_nod
 
 #[tokio::test]
 async fn a_throttled_client_shows_in_the_list_the_console_and_the_metrics() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let quota = r#"{"entity": {"client-id": "bulk"}, "quotas": {"producer_byte_rate": 1}}"#;
     assert_eq!(raw(&node, "PUT /v1/quotas", "Content-Type: application/json\r\n", quota).await.0, 200);
 
@@ -129,15 +129,15 @@ async fn a_throttled_client_shows_in_the_list_the_console_and_the_metrics() {
 }
 
 #[tokio::test]
-async fn a_node_tells_the_address_of_each_door_that_is_open() {
-    let node = start_with_doors(Formats::OURS).await;
+async fn a_node_tells_the_address_of_each_protocol_that_is_open() {
+    let node = start_with_protocols(Formats::OURS).await;
     let described = get(&node, "/v1/nodes").await;
     assert_eq!(described[0]["amqp"], Value::Null);
 
     let page = text_of(&node, "/console/connect").await;
-    for (door, address) in [("redis", node.running.redis_address()), ("nats", node.running.nats_address())] {
+    for (protocol, address) in [("redis", node.running.redis_address()), ("nats", node.running.nats_address())] {
         let address = address.expect("an open door");
-        assert_eq!(described[0][door], address.to_string());
-        assert!(page.contains(&format!("{door}://")) && page.contains(&format!(":{}", address.port())), "{page}");
+        assert_eq!(described[0][protocol], address.to_string());
+        assert!(page.contains(&format!("{protocol}://")) && page.contains(&format!(":{}", address.port())), "{page}");
     }
 }

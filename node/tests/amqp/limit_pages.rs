@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::amqp::frames::start;
 use crate::amqp::management::{GUEST, asked, get, import, names, raw};
 use crate::amqp::tools::assert_has;
-use crate::support::node::start_with_doors;
+use crate::support::node::start_with_protocols;
 
 #[tokio::test]
 async fn limits_are_set_listed_and_removed_as_in_rabbitmq() {
@@ -98,7 +98,7 @@ async fn a_user_s_limits_are_ignored_at_level_4_and_never_in_silence_above() {
     const ROOT: &str = "Authorization: Basic cm9vdDp0aGUtcGFzc3dvcmQ=\r\n";
     let limits = json!({ "max-channels": 4 });
     for (formats, status) in [(Formats::RELEASE_0_2, 201), (Formats::RELEASE_0_3, 400), (Formats::OURS, 400)] {
-        let node = start_with_doors(formats).await;
+        let node = start_with_protocols(formats).await;
         let (cluster, owner) = (&node.handles().cluster, Caller::owner());
         let password = Some(passwords::keys_of("the-password").await.unwrap());
         let tags = Some(vec!["administrator".to_owned()]);

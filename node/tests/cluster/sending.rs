@@ -9,7 +9,7 @@ use wire::kafka::batch::Record;
 
 use crate::cluster::admin::{ask, change, fetch};
 use crate::cluster::world::{World, read_request, ready, topic};
-use crate::support::node::start_with_doors;
+use crate::support::node::start_with_protocols;
 
 /// Kafka's own tests give this key the hash 479,470,107, which leaves 3 when divided by 4.
 const KEY_OF_PARTITION_3: &str = "abc";
@@ -139,7 +139,7 @@ async fn a_message_reaches_its_queues_unless_it_is_refused_or_a_dry_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_a_stream_rejects_is_a_conflict() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     client.ask("STREAM.CREATE.KV_x", &json!({"subjects": ["$KV.x.>"], "max_msgs_per_subject": 1}));
     client.ask("STREAM.CREATE.full", &json!({"subjects": ["full"], "max_msgs": 1, "discard": "new"}));

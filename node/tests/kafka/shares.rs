@@ -9,7 +9,7 @@ use crate::kafka::fetch::TOPIC;
 use crate::kafka::login::secure;
 use crate::kafka::transactions::clients::{GROUP, ask, error};
 use crate::support::client::Client;
-use crate::support::node::{start_with_doors, until};
+use crate::support::node::{start_with_protocols, until};
 use clients::{
     ACCEPT, EARLIEST, Member, NAME, OK, Queue, alter_offset, delete_offsets, delivered, describe, heartbeat,
 };
@@ -142,7 +142,7 @@ async fn every_api_refuses_a_user_without_the_group() {
 
 #[tokio::test]
 async fn a_cluster_at_level_4_has_no_share_groups() {
-    let node = start_with_doors(Formats::RELEASE_0_2).await;
+    let node = start_with_protocols(Formats::RELEASE_0_2).await;
     let topic = node.topic(TOPIC, 1).await;
     let mut ann = Member::new(node.client().await, "ann", topic);
     assert_eq!(codes(&mut ann).await, [ErrorCode::UnsupportedVersion; 7]);

@@ -22,7 +22,9 @@ use crate::kafka::acls::client_of;
 use crate::kafka::fetch::{TOPIC, fetch, only};
 use crate::kafka::login::secure;
 use crate::support::client::Client;
-use crate::support::node::{Node, batch, coordinated, produce, produced, start, start_three, start_with_doors, until};
+use crate::support::node::{
+    Node, batch, coordinated, produce, produced, start, start_three, start_with_protocols, until,
+};
 use crate::throttled::disk::exhaust;
 use clients::{
     GROUP, Producer, TV1, TV2, ask, base_offsets, committed, coordinator, error, fetch_committed, find_coordinator,
@@ -503,7 +505,7 @@ async fn every_version_refuses_a_user_without_the_transactional_id() {
 #[tokio::test]
 async fn a_cluster_at_level_4_refuses_a_transactional_id_for_good() {
     const REFUSED: ErrorCode = ErrorCode::TransactionalIdAuthorizationFailed;
-    let nodes = [start_with_doors(Formats::RELEASE_0_2).await];
+    let nodes = [start_with_protocols(Formats::RELEASE_0_2).await];
     nodes[0].topic(TOPIC, 1).await;
     assert_eq!(finalized_level(&nodes[0]).await, None);
 

@@ -5,13 +5,13 @@ use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
-use crate::support::node::{Node, start_with_doors};
+use crate::support::node::{Node, start_with_protocols};
 
 const HOUR_NANOS: u64 = 3_600_000_000_000;
 
 /// A node, and a client of 40 jobs of 1,000 bytes. `crew` is a named cursor, and `scan` and `twin` are readers.
 async fn start_with_jobs() -> (Node, Nats) {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs"]}));
     for number in 1..=40 {

@@ -6,7 +6,7 @@ use node::seams::formats::Formats;
 use serde_json::json;
 
 use crate::queues::named::{append, create};
-use crate::support::node::start_with_doors;
+use crate::support::node::start_with_protocols;
 
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
 
@@ -20,7 +20,7 @@ fn ack_and_pull(client: &mut Nats, job: &Message, inbox: &str, request: &str) ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_at_its_limit_acknowledges_and_pulls_with_one_entry() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let stream = create(node.handles(), "jobs").await;
     append(node.handles(), &stream, "job").await;
     let applied = async || {

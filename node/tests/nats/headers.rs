@@ -6,14 +6,14 @@ use serde_json::json;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
-use crate::support::node::{produce, produced, start_with_doors};
+use crate::support::node::{produce, produced, start_with_protocols};
 
 const ODD: &str = "two words: 1\r\n pad :  2 \r\nü: 3\r\nno colon\r\namqp.exchange: 4\r\nNats-Subject: 5\r\n\
     note: Nats-Request-Info\r\nflotilla.envelope: 6";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn odd_headers_reach_subscribers_consumers_and_gets_unchanged() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let [mut client, mut subscriber] = [(); 2].map(|()| Nats::anonymous(node.running.nats_address().unwrap()).unwrap());
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs"], "allow_direct": true}));
     subscriber.subscribe("jobs");
@@ -34,7 +34,7 @@ async fn odd_headers_reach_subscribers_consumers_and_gets_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kafka_client_cannot_pass_for_a_nats_publisher() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs"], "allow_direct": true}));
     // The stream has a leader once it has stored a message.

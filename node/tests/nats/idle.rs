@@ -7,7 +7,7 @@ use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
 use super::jobs::{pull, put_consumer, settle};
-use crate::support::node::{Node, start_with_doors, until};
+use crate::support::node::{Node, start_with_protocols, until};
 
 /// More than the number of cursors that the leader advances in every maintenance round.
 const IDLE: usize = 20;
@@ -18,7 +18,7 @@ fn filtered(subject: &str) -> Value {
 
 /// Returns a node with the stream `jobs`, a client, and a second client with a waiting pull for each idle consumer.
 async fn start(retention: &str) -> (Node, Nats, Nats) {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let [mut client, mut waiting] = [(); 2].map(|()| Nats::anonymous(node.running.nats_address().unwrap()).unwrap());
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs.*"], "retention": retention}));
     put_consumer(&mut client, "busy", filtered("jobs.busy"));

@@ -5,7 +5,7 @@ use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
-use crate::support::node::{Node, start_with_doors, until};
+use crate::support::node::{Node, start_with_protocols, until};
 
 /// More than a stretch of the index holds. The first, the middle and the last message are rare ones.
 const MESSAGES: u64 = 6_001;
@@ -26,7 +26,7 @@ fn pending(client: &mut Nats, name: &str) -> Value {
 }
 
 async fn search_an_indexed_stream(formats: Formats) {
-    let node = start_with_doors(formats).await;
+    let node = start_with_protocols(formats).await;
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     client.ask("STREAM.CREATE.events", &json!({"subjects": ["events.>"]}));
     for offset in 0..MESSAGES {

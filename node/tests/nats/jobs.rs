@@ -5,7 +5,7 @@ use harness::nats::{Message, Nats};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
-use crate::support::node::{Node, start_with_doors};
+use crate::support::node::{Node, start_with_protocols};
 
 /// A node, and a client of its stream `jobs`.
 pub async fn start_with_jobs(count: usize) -> (Node, Nats) {
@@ -13,7 +13,7 @@ pub async fn start_with_jobs(count: usize) -> (Node, Nats) {
 }
 
 pub async fn start_with_formats(formats: Formats, count: usize) -> (Node, Nats) {
-    let node = start_with_doors(formats).await;
+    let node = start_with_protocols(formats).await;
     let mut client = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs.*"]}));
     for number in 1..=count {

@@ -10,7 +10,7 @@ use node::delivery::{RangeBound, ReadRange, StreamHandle};
 use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
-use crate::support::node::{Node, start_three_with_extras, start_with_doors, until};
+use crate::support::node::{Node, start_three_with_extras, start_with_protocols, until};
 
 const HOUR_NANOS: u64 = 3_600_000_000_000;
 
@@ -64,7 +64,7 @@ async fn entries(node: &Node) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deliveries_add_no_entry_and_an_update_goes_on_where_they_have_ended() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut client = bucket(&node, 5);
     for value in ["old", "new"] {
         (0..22).for_each(|key| put(&mut client, &key.to_string(), value));
@@ -86,7 +86,7 @@ async fn deliveries_add_no_entry_and_an_update_goes_on_where_they_have_ended() {
 }
 
 async fn watch_other_keys(count: usize) {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut writer = bucket(&node, 1);
     let mut watchers = [connect(&node), connect(&node)];
     for number in 0..count {
@@ -133,7 +133,7 @@ impl Drop for Stop<'_> {
 
 async fn list_keys_that_are_overwritten(formats: Formats) {
     const KEYS: usize = 10;
-    let node = start_with_doors(formats).await;
+    let node = start_with_protocols(formats).await;
     let mut writer = bucket(&node, 1);
     let mut client = connect(&node);
     (0..KEYS).for_each(|key| put(&mut writer, &key.to_string(), "value"));

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::jobs::{put_consumer, start_with_formats, start_with_jobs};
-use crate::support::node::start_with_doors;
+use crate::support::node::start_with_protocols;
 
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
 
@@ -101,7 +101,7 @@ async fn of_two_overlapping_deletions_one_finds_no_consumer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pending_messages_do_not_keep_a_push_consumer_that_has_lost_its_subscriber() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let connect = || Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     let mut client = connect();
     client.ask("STREAM.CREATE.jobs", &json!({"subjects": ["jobs"]}));

@@ -13,7 +13,7 @@ use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::kafka::login::{add_user, secure};
-use crate::support::node::{Node, start_with_doors, until};
+use crate::support::node::{Node, start_with_protocols, until};
 
 const BOB: Asker<'static> = Asker { user: "bob", address: None };
 /// A key of Redis that cannot be the name of its topic.
@@ -21,7 +21,7 @@ const KEY: &str = "ledger:eu";
 
 /// A closed node with the Redis stream [`KEY`].
 async fn closed(formats: Formats) -> Node {
-    let node = start_with_doors(formats).await;
+    let node = start_with_protocols(formats).await;
     add_user(&node, "bob", None).await;
     secure(&node, SecurityChange::PutGrant(Grant::of_everything("bob", "/"))).await;
     node.handles().queues.streams().create(&Caller::owner(), KEY).await.unwrap();

@@ -76,7 +76,7 @@ pub async fn start_secured(security: Security) -> Node {
 }
 
 /// A node with ports for Redis and NATS, of a build with these formats.
-pub async fn start_with_doors(formats: Formats) -> Node {
+pub async fn start_with_protocols(formats: Formats) -> Node {
     let mut extras = Extras::default();
     extras.redis.bind = Some(super::free_address());
     extras.nats.bind = Some(super::free_address());

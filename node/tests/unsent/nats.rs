@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::SLOW_SYNC;
-use crate::support::node::{Node, start_with_doors};
+use crate::support::node::{Node, start_with_protocols};
 
 const JOBS: usize = 5;
 const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.jobs.crew";
@@ -37,7 +37,7 @@ fn assert_each_comes_once(client: &mut Nats, mut got: Vec<Message>) {
 }
 
 async fn abandon_a_pull(formats: Formats, config: Value) {
-    let node = start_with_doors(formats).await;
+    let node = start_with_protocols(formats).await;
     let mut client = prepare(&node, config);
     node.disk.set_fsync(SLOW_SYNC, SLOW_SYNC);
     client.send("SUB dropped first\r\n");
@@ -69,7 +69,7 @@ async fn a_lease_that_is_over_before_its_take_is_committed_uses_up_no_delivery()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_beyond_the_end_of_its_subscription_uses_up_no_delivery() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut client = prepare(&node, json!({"deliver_subject": "pushed", "max_deliver": 1}));
     client.send("SUB pushed first\r\nUNSUB first 2\r\n");
     let got = vec![client.receive().unwrap(), client.receive().unwrap()];

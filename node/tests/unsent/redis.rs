@@ -6,7 +6,7 @@ use std::time::Duration;
 use node::seams::formats::Formats;
 
 use super::SLOW_SYNC;
-use crate::support::node::{Node, start_with_doors, until};
+use crate::support::node::{Node, start_with_protocols, until};
 
 /// Only catches hangs.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ fn abandon(node: &Node, command: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_client_that_has_left_takes_or_claims_is_not_counted() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     run(&node, "XADD jobs * task resize;XGROUP CREATE jobs crew 0");
 
     abandon(&node, "XREADGROUP GROUP crew ann STREAMS jobs >");

@@ -14,13 +14,13 @@ use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;
 
 use crate::kafka::login::{add_user, secure};
-use crate::support::node::{Node, produce, produced, start_with_doors};
+use crate::support::node::{Node, produce, produced, start_with_protocols};
 
 /// Properties with the `user_id` eve and the `app_id` till.
 const CLAIM: &str = "\0\x18\x03eve\x04till";
 
 /// Writes `CLAIM` to the stream `orders` through Kafka, NATS and Redis, and as `/v1` and the console do.
-async fn write_through_each_door(node: &Node, user: &str) {
+async fn write_through_each_protocol(node: &Node, user: &str) {
     let mut kafka = node.client().await;
     assert_eq!(kafka.log_in(user, "pencil").await.error_code, 0);
     let mut batch = BatchBuilder::new(Compression::Gzip);
@@ -54,7 +54,7 @@ async fn write_through_each_door(node: &Node, user: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn where_logins_are_required_only_the_trusted_write_the_user_id_of_another() {
-    let node = start_with_doors(Formats::OURS).await;
+    let node = start_with_protocols(Formats::OURS).await;
     let mut nats = Nats::anonymous(node.running.nats_address().unwrap()).unwrap();
     nats.ask("STREAM.CREATE.orders", &json!({"subjects": ["orders"]}));
     for (name, role) in [("ann", Some(Role::Admin)), ("bob", Some(Role::Operator)), ("eve", None), ("mirror", None)] {
@@ -63,10 +63,10 @@ async fn where_logins_are_required_only_the_trusted_write_the_user_id_of_another
     let tags = Some(vec!["impersonator".to_owned()]);
     secure(&node, SecurityChange::PutUser(UserChange { name: "mirror".to_owned(), tags, ..Default::default() })).await;
 
-    write_through_each_door(&node, "bob").await;
+    write_through_each_protocol(&node, "bob").await;
     secure(&node, SecurityChange::RequireLogin(true)).await;
     for user in ["bob", "ann", "eve", "mirror"] {
-        write_through_each_door(&node, user).await;
+        write_through_each_protocol(&node, user).await;
     }
 
     let queues = &node.handles().queues;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use crate::history::History;
 
 pub fn check(history: &History) -> Vec<String> {
-    let words = |(door, unread): (&&str, &BTreeSet<usize>)| {
-        format!("the client of {door} starves or has lost messages; it has yet to read {unread:?}")
+    let words = |(protocol, unread): (&&str, &BTreeSet<usize>)| {
+        format!("the client of {protocol} starves or has lost messages; it has yet to read {unread:?}")
     };
     history.streams.quotas.unfinished.iter().map(words).collect()
 }

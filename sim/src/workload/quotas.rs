@@ -34,13 +34,13 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
 const GOAL_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A request connects if its door has no connection.
-enum Door {
+enum Protocol {
     Redis { client: Box<Client>, is_named: bool, last: Id },
     Amqp { connection: Option<Box<Connection>>, is_consuming: bool },
 }
 
 struct Greedy {
-    door: Door,
+    protocol: Protocol,
     node: u32,
     history: SharedHistory,
     rng: SmallRng,
@@ -56,14 +56,14 @@ pub async fn run(seed: u64, calls: RoomCalls, history: SharedHistory) {
 
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x0907);
     let client = Box::new(Client::new(history.clone(), SmallRng::from_rng(&mut rng)));
-    let doors = [
-        ("Redis", Door::Redis { client, is_named: false, last: Id::ZERO }),
-        ("AMQP", Door::Amqp { connection: None, is_consuming: false }),
+    let protocols = [
+        ("Redis", Protocol::Redis { client, is_named: false, last: Id::ZERO }),
+        ("AMQP", Protocol::Amqp { connection: None, is_consuming: false }),
     ];
     let node = rng.random_range(1..=NODES);
-    let clients = doors.map(|(name, door)| {
+    let clients = protocols.map(|(name, protocol)| {
         let rng = SmallRng::from_rng(&mut rng);
-        Greedy { door, node, history: history.clone(), rng, unread: BTreeSet::new() }.run(name).boxed_local()
+        Greedy { protocol, node, history: history.clone(), rng, unread: BTreeSet::new() }.run(name).boxed_local()
     });
     join_all(clients).await;
 }
@@ -95,7 +95,7 @@ impl Greedy {
             while self.unread.len() < ROUND {
                 number += 1;
                 let asked = now();
-                let is_confirmed = self.door.write(self.node, number).await.is_ok();
+                let is_confirmed = self.protocol.write(self.node, number).await.is_ok();
                 if is_confirmed {
                     self.unread.insert(number);
                 }
@@ -104,21 +104,21 @@ impl Greedy {
 
             while !self.unread.is_empty() {
                 let asked = now();
-                let read = self.door.read(self.node).await;
+                let read = self.protocol.read(self.node).await;
                 if let Ok(number) = &read {
                     self.unread.remove(number);
                 }
                 self.go_on(Direction::Read, asked, read.is_ok()).await;
             }
             // A consumer that stayed would get messages while the client writes.
-            self.door.disconnect();
+            self.protocol.disconnect();
         }
     }
 
     /// Records a message that has passed, and chooses the connection for the next one.
     async fn go_on(&mut self, direction: Direction, asked: Duration, has_passed: bool) {
         if !has_passed {
-            self.door.disconnect();
+            self.protocol.disconnect();
             self.node = self.node % NODES + 1;
             return sleep(PAUSE).await;
         }
@@ -128,12 +128,12 @@ impl Greedy {
             history.count("message passed under a quota");
         }
         if self.rng.random_bool(RECONNECT) {
-            self.door.disconnect();
+            self.protocol.disconnect();
         }
     }
 }
 
-impl Door {
+impl Protocol {
     fn disconnect(&mut self) {
         match self {
             Self::Redis { client, is_named, .. } => {

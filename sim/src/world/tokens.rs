@@ -114,7 +114,7 @@ fn accepted_for(access: &Access, time_ms: i64) -> Token {
 
 fn stranger() -> Caller {
     let mut caller = Caller::owner().as_principal(Principal::Anonymous);
-    caller.door.listener = "kafka";
+    caller.protocol.listener = "kafka";
     caller
 }
 

@@ -131,7 +131,7 @@ fn points_under_load(store: &mut impl Store) {
     let desk = Desk::new(store);
     let mut source = started(desk.servers(3).with_redis().with_nats());
     ok(&source, "archive on --every 1h", "");
-    let [amqp, redis, nats] = doors(&source);
+    let [amqp, redis, nats] = protocols(&source);
     let mut load = python("archive.py", &source);
     let mut clients =
         Program::start(load.envs([("FLOTILLA_AMQP", amqp), ("FLOTILLA_REDIS", redis), ("FLOTILLA_NATS", nats)]));
@@ -229,11 +229,11 @@ fn check(clients: &mut Program, mark: usize, servers: Servers, backup: &Path) ->
     let said = ok(&servers, &format!("restore {} . --nodes {}", backup.display(), servers.nodes.len()), "");
     assert!(said.contains("open, aborted"), "{said}");
     let servers = started(servers.with_redis().with_nats());
-    clients.ask(&format!("check {mark} {} {}", servers.bootstrap(), doors(&servers).join(" ")))
+    clients.ask(&format!("check {mark} {} {}", servers.bootstrap(), protocols(&servers).join(" ")))
 }
 
 /// The last node's addresses for AMQP, Redis and NATS.
-fn doors(servers: &Servers) -> [String; 3] {
+fn protocols(servers: &Servers) -> [String; 3] {
     let node = servers.nodes.last().unwrap();
     [format!("amqp://{}", node.amqp()), node.redis().to_string(), node.nats().to_string()]
 }

@@ -24,7 +24,7 @@ fn every_verb_does_to_every_kind_what_the_table_says() {
 }
 
 #[test]
-fn a_share_group_is_one_consumer_that_other_doors_leave_alone_and_restores_keep() {
+fn a_share_group_is_one_consumer_that_other_protocols_leave_alone_and_restores_keep() {
     passes("shares.py", &[free_ports(6).to_string()]);
 }
 

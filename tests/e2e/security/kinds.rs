@@ -37,7 +37,7 @@ fn columns<const N: usize>(line: &'static str) -> [&'static str; N] {
 fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     for heading in ["write", "read", "delete"] {
-        for [_door, cells, question, request] in lines_below(heading).map(columns::<4>) {
+        for [_protocol, cells, question, request] in lines_below(heading).map(columns::<4>) {
             let cells: Vec<&str> = cells.split_whitespace().collect();
             assert_eq!(cells.len(), lines_below("logs").count(), "the cells of {request}");
             rows.push(Row { cells, question, request, is_deletion: heading == "delete" });
@@ -71,7 +71,7 @@ fn closed_site() -> Site {
 }
 
 #[test]
-fn each_door_and_acl_check_guard_each_kind_of_log_as_the_table_says() {
+fn each_protocol_and_acl_check_guard_each_kind_of_log_as_the_table_says() {
     let site = closed_site();
     let rows = rows();
 

@@ -27,7 +27,7 @@ struct Case {
     is_setup: bool,
     allowed: Vec<&'static str>,
     refused: Vec<&'static str>,
-    door: &'static str,
+    protocol: &'static str,
     request: &'static str,
     /// The columns after the request.
     notes: Vec<&'static str>,
@@ -59,7 +59,7 @@ pub fn send_as(site: &Site, user: &str, line: &'static str) -> Outcome {
 }
 
 #[test]
-fn every_door_of_a_closed_cluster_answers_as_the_table_says() {
+fn every_protocol_of_a_closed_cluster_answers_as_the_table_says() {
     let cases = cases();
     let users: BTreeSet<&str> =
         cases.iter().flat_map(|case| case.allowed.iter().chain(&case.refused)).copied().collect();
@@ -101,7 +101,8 @@ fn post_each(site: &Site, users: &BTreeSet<&str>, request: impl Fn(&str) -> (Str
 fn assert_complete(site: &Site, cases: &[Case]) {
     let tried = || cases.iter().filter(|case| !case.allowed.is_empty());
     let has_key = |key: &i16| {
-        let is_of_key = |case: &&Case| case.door == "kafka" && case.request.split(' ').nth(1) == Some(&key.to_string());
+        let is_of_key =
+            |case: &&Case| case.protocol == "kafka" && case.request.split(' ').nth(1) == Some(&key.to_string());
         tried().filter(is_of_key).any(|case| case.allowed.contains(&"none") || case.refused.contains(&"none"))
     };
     let mut keys = Kafka::log_in(site.node().kafka(), "none").keys();
@@ -109,7 +110,7 @@ fn assert_complete(site: &Site, cases: &[Case]) {
     assert!(keys.is_empty(), "tests/e2e/security/rights.txt lacks the Kafka APIs {keys:?}");
 
     let by_none = || cases.iter().filter(|case| case.allowed.contains(&"none") || case.refused.contains(&"none"));
-    let sent = || by_none().filter(|case| case.door == "redis").flat_map(|case| case.request.split("; "));
+    let sent = || by_none().filter(|case| case.protocol == "redis").flat_map(|case| case.request.split("; "));
     let mut commands = redis::commands(site);
     // redis-cli keeps QUIT to itself.
     commands.retain(|name| name != "QUIT");
@@ -135,13 +136,13 @@ impl Case {
     fn new(heading: &'static str, line: &'static str) -> Self {
         let (allowed, refused) = heading.split_once('/').unwrap_or(("admin", ""));
         let mut columns = line.split(" |").map(str::trim);
-        let (door, request) = columns.next().and_then(|first| first.split_once(' ')).expect("a door and a request");
+        let (protocol, request) = columns.next().and_then(|first| first.split_once(' ')).expect("a door and a request");
         let [allowed, refused] = [allowed, refused].map(|users| users.split_whitespace().collect());
-        Self { line, is_setup: heading == "setup", allowed, refused, door, request, notes: columns.collect() }
+        Self { line, is_setup: heading == "setup", allowed, refused, protocol, request, notes: columns.collect() }
     }
 
     fn role(&self) -> &'static str {
-        match self.door {
+        match self.protocol {
             "kafka" | "amqp" | "redis" | "nats" => "none",
             _ if self.request.starts_with("/api/") => "management",
             _ => "operator",
@@ -180,7 +181,7 @@ impl Case {
     }
 
     fn send(&self, site: &Site, user: &str) -> Vec<Outcome> {
-        match self.door {
+        match self.protocol {
             "kafka" => vec![self.by_kafka(site, user)],
             "amqp" => vec![self.by_amqp(site, user)],
             "redis" if self.request.contains("SUBSCRIBE") => vec![self.by_subscriber(site, user)],
@@ -315,7 +316,7 @@ impl Case {
     /// An action of the console is planned, then confirmed.
     fn calls(&self) -> Vec<Call> {
         let (path, body) = self.request.split_once(' ').unwrap_or((self.request, ""));
-        match self.door {
+        match self.protocol {
             "kafka" | "amqp" | "redis" | "nats" | "flotilla" => Vec::new(),
             "console" => {
                 ["step=plan", "step=do"].map(|step| Call::new("POST", &format!("/console/{path}"), step)).into()

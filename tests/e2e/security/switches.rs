@@ -23,7 +23,7 @@ fn requiring_tls_lists_plain_clients_first_and_the_node_token_undoes_it() {
     let plain = guest(Amqp::plain(node.amqp())).unwrap();
     assert!(kafka::serves_strangers(node.kafka()));
     site.get(&Who::default(), "/metrics").expect(200);
-    assert_lists_every_door(&site, "tls");
+    assert_lists_every_protocol(&site, "tls");
 
     site.as_owner("tls require --force");
     assert_has(&plain.end(), "requires TLS");
@@ -34,8 +34,8 @@ fn requiring_tls_lists_plain_clients_first_and_the_node_token_undoes_it() {
     site.get(&Who::default(), "/readyz").expect(200);
     site.ok("topic ls --ca ca.pem");
     let metrics = site.get(&encrypted, "/metrics").body;
-    for door in ["kafka", "amqp", "admin"] {
-        assert_has(&metrics, &format!("flotilla_access_refused_total{{listener=\"{door}\"}} "));
+    for protocol in ["kafka", "amqp", "admin"] {
+        assert_has(&metrics, &format!("flotilla_access_refused_total{{listener=\"{protocol}\"}} "));
     }
 
     site.as_owner("tls require --off");
@@ -60,7 +60,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
     let guest = log_in("guest", "guest").unwrap();
     assert!(kafka::serves_strangers(node.kafka()));
     site.get(&Who::default(), "/metrics").expect(200);
-    assert_lists_every_door(&site, "login");
+    assert_lists_every_protocol(&site, "login");
 
     site.ok("login require --force --user ann");
     assert_has(&guest.end(), "authentication is required");
@@ -84,7 +84,7 @@ fn requiring_logins_lists_strangers_first_and_the_node_token_ends_a_lock_out() {
 }
 
 /// Neither a dry run nor a refused one throws the switch.
-fn assert_lists_every_door(site: &Site, switch: &str) {
+fn assert_lists_every_protocol(site: &Site, switch: &str) {
     for option in ["--dry-run", ""] {
         let listed = site.fails(&format!("{switch} require {option} {OWNER}"));
         assert_has(&listed, "guest of amqp.users from 127.0.0.1, at the amqp port of node 1");

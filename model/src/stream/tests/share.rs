@@ -144,7 +144,7 @@ fn a_dead_letter_has_its_count_and_cause_and_outlasts_a_new_start() {
 }
 
 #[test]
-fn another_group_gets_a_new_cursor_and_no_group_that_of_another_door() {
+fn another_group_gets_a_new_cursor_and_no_group_that_of_another_protocol() {
     let (mut log, first) = Log::shared(4, shared(1, 5));
     log.acquire(first, "ann", 0, 2).unwrap();
     log.acknowledge(first, acknowledge("ann", 0, 0, LeaseVerdict::Reject)).unwrap();

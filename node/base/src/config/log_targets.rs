@@ -55,6 +55,7 @@ const PREFIXES: &[(&str, &str)] = &[
     ("node::recovery", "node_services::recovery"),
     ("node::redis", "node_redis"),
     ("node::router", "node_base::router"),
+    ("node::run::doors", "node_server::run::listeners"),
     ("node::run", "node_server::run"),
     ("node::seams", "node_base::seams"),
     ("node::services", "node_server::services"),

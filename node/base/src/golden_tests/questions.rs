@@ -351,8 +351,8 @@ fn served_lacks() {
 }
 
 fn security() -> NodeSecurity {
-    let (address, door, name) = ("10.0.0.1".to_owned(), "kafka".to_owned(), "ANONYMOUS".to_owned());
-    let visitors = vec![InsecureClient { address, door, name, lacks_tls: true, lacks_login: true }];
+    let (address, protocol, name) = ("10.0.0.1".to_owned(), "kafka".to_owned(), "ANONYMOUS".to_owned());
+    let visitors = vec![InsecureClient { address, protocol, name, lacks_tls: true, lacks_login: true }];
     NodeSecurity {
         is_peer_port_locked: true,
         is_peer_port_public: false,

@@ -56,7 +56,8 @@ pub struct Lack {
 pub struct InsecureClient {
     pub address: String,
     /// The listener.
-    pub door: String,
+    #[serde(rename = "door")]
+    pub protocol: String,
     /// The principal, in words.
     pub name: String,
     pub lacks_tls: bool,

@@ -23,20 +23,20 @@ impl Access {
     /// A client can choose `detail`. Strangers are counted apart, so that many of them do not crowd out the lines
     /// about users.
     pub(super) fn note_refusal(&self, caller: &Caller, reason: impl Display, detail: impl Display) {
-        let Caller { principal, door, address, .. } = caller;
-        self.metrics().health.refused.get_or_create(door).inc();
+        let Caller { principal, protocol, address, .. } = caller;
+        self.metrics().health.refused.get_or_create(protocol).inc();
 
-        let subject = format!("{} {} {principal} {reason}", door.listener, address.ip());
+        let subject = format!("{} {} {principal} {reason}", protocol.listener, address.ip());
         let lines = if principal.lacks_login() { &self.0.audit.of_strangers } else { &self.0.audit.of_users };
         if let Some(times) = lines.count_by_detail(&subject, &detail.to_string()) {
             let reason = format!("{reason}{detail}");
-            tracing::warn!(target: AUDIT, %principal, %address, door = door.listener, %reason, times, "refused");
+            tracing::warn!(target: AUDIT, %principal, %address, door = protocol.listener, %reason, times, "refused");
         }
     }
 
     /// Records that `caller` has asked for a change.
     pub fn note_change(&self, caller: &Caller, action: impl Display) {
-        let Caller { principal, door, address, .. } = caller;
-        tracing::info!(target: AUDIT, %principal, %address, door = door.listener, %action, "change");
+        let Caller { principal, protocol, address, .. } = caller;
+        tracing::info!(target: AUDIT, %principal, %address, door = protocol.listener, %action, "change");
     }
 }

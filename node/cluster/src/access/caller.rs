@@ -82,7 +82,7 @@ impl fmt::Display for Principal {
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub principal: Principal,
-    pub door: ListenerLabel,
+    pub protocol: ListenerLabel,
     pub address: SocketAddr,
     /// The client runs on this node's machine, or a proxy there does.
     is_local: bool,
@@ -99,7 +99,7 @@ impl Caller {
     pub fn owner() -> Self {
         Self {
             principal: Principal::Owner,
-            door: ListenerLabel { listener: "library" },
+            protocol: ListenerLabel { listener: "library" },
             address: SocketAddr::from(([127, 0, 0, 1], 0)),
             is_local: true,
             is_encrypted: false,
@@ -130,15 +130,15 @@ impl Access {
     ///
     /// # Errors
     /// The connection or the handshake fails.
-    pub async fn open(&self, mut stream: Stream, door: ListenerLabel) -> io::Result<(Stream, Caller)> {
+    pub async fn open(&self, mut stream: Stream, protocol: ListenerLabel) -> io::Result<(Stream, Caller)> {
         if stream.is_in_process() {
-            return Ok((stream, Caller { door, ..Caller::owner() }));
+            return Ok((stream, Caller { protocol, ..Caller::owner() }));
         }
         let address = stream.peer_addr();
         let is_local = address.ip().to_canonical().is_loopback() || address.ip() == stream.local_addr().ip();
         let plain = Caller {
             principal: Principal::Anonymous,
-            door,
+            protocol,
             address,
             is_local,
             is_encrypted: false,

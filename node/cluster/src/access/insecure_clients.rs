@@ -66,7 +66,7 @@ impl Access {
         };
         let client = InsecureClient {
             address: caller.address.ip().to_canonical().to_string(),
-            door: caller.door.listener.to_owned(),
+            protocol: caller.protocol.listener.to_owned(),
             name,
             lacks_tls: caller.lacks_tls(),
             lacks_login: caller.principal.lacks_login(),

@@ -56,7 +56,7 @@ impl<'a> Tokens<'a> {
 
     /// Whether the caller's port accepts the tokens of any issuer.
     pub fn has_issuers(self, caller: &Caller) -> bool {
-        self.issuers().values().any(|issuer| issuer.serves(caller.door.listener))
+        self.issuers().values().any(|issuer| issuer.serves(caller.protocol.listener))
     }
 
     /// Whether a credential should be checked as a token.
@@ -92,7 +92,7 @@ impl<'a> Tokens<'a> {
     pub fn log_in_by_token(self, caller: &'a Caller, token: &'a [u8]) -> BoxFuture<'a, Result<Principal, AccessError>> {
         Box::pin(async move {
             let began = Instant::now();
-            let port = Some(caller.door.listener);
+            let port = Some(caller.protocol.listener);
             let mut refusal = match self.check_token(token, port).await {
                 Ok(verified) => return Ok(verified.principal),
                 Err(refusal) => refusal,

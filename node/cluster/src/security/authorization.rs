@@ -238,7 +238,7 @@ fn without_login(client: &InsecureClient) -> MissingRight {
     MissingRight {
         user: client.name.clone(),
         address: client.address.clone(),
-        action: format!("use the {} port", client.door),
+        action: format!("use the {} port", client.protocol),
         why: "authorization requires authentication: give the client a user name and password".to_owned(),
         denied: false,
         served: false,

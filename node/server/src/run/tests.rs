@@ -18,7 +18,7 @@ use node_cluster::access::{Caller, Permit};
 use node_cluster::log::AppendRequest;
 use node_delivery::{PublishOptions, TrimRequest, TrimStrategy};
 use node_queues::{ConsumerSpec, QueueEvent};
-use node_services::Door;
+use node_services::Protocol;
 use storage::engine::sim::SimDisk;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -67,9 +67,9 @@ pub(super) async fn start_with(engine: Arc<dyn EngineFactory>, clock: Arc<dyn Cl
         admin_hosts: Vec::new(),
     };
     let seams = Seams { net: Arc::new(TcpNet), clock, engine, formats: Formats::OURS };
-    let door: Option<Door> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
-    let doors = Doors { admin: door, kafka: door, amqp: door, ..Doors::default() };
-    Node::start(config, extras, seams, doors).await.unwrap()
+    let protocol: Option<Protocol> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
+    let protocols = Protocols { admin: protocol, kafka: protocol, amqp: protocol, ..Protocols::default() };
+    Node::start(config, extras, seams, protocols).await.unwrap()
 }
 
 /// Uses a link, a coordinator and a queue, so that their tasks start. `None` if the node does not serve.
@@ -181,7 +181,7 @@ async fn a_panic_in_any_background_task_ends_the_node_or_restarts_the_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_endless_task_ends_before_the_doors_close() {
+async fn no_endless_task_ends_before_the_protocols_close() {
     let mut node = start().await;
     timeout(WAIT_TIMEOUT, use_until_it_serves(node.handles())).await.unwrap();
 

@@ -9,7 +9,7 @@ use node_base::config::{Config, ExtraListener, Extras};
 use node_base::seams::{Listener, Net, Stop, Stream};
 use node_cluster::listening::Budget;
 use node_services::handles::NodeHandles;
-use node_services::{DoorContext, Doors};
+use node_services::{ListenerContext, Protocols};
 use tokio::task::JoinSet;
 
 use super::{Addresses, Error};
@@ -116,26 +116,26 @@ async fn bind_one(
 }
 
 pub(super) fn serve(
-    doors: Doors,
+    protocols: Protocols,
     listeners: ClientListeners,
     handles: &NodeHandles,
     extras: &Extras,
     stop: &Stop,
 ) -> JoinSet<()> {
     let mut serving = JoinSet::new();
-    for (name, door, listener) in [
-        ("admin listener", doors.admin, Some(listeners.admin)),
-        ("kafka listener", doors.kafka, Some(listeners.kafka)),
-        ("redis listener", doors.redis, listeners.redis),
-        ("nats listener", doors.nats, listeners.nats),
-        ("amqp listener", doors.amqp, listeners.amqp),
+    for (name, protocol, listener) in [
+        ("admin listener", protocols.admin, Some(listeners.admin)),
+        ("kafka listener", protocols.kafka, Some(listeners.kafka)),
+        ("redis listener", protocols.redis, listeners.redis),
+        ("nats listener", protocols.nats, listeners.nats),
+        ("amqp listener", protocols.amqp, listeners.amqp),
     ] {
-        let (Some(door), Some(listener)) = (door, listener) else { continue };
+        let (Some(protocol), Some(listener)) = (protocol, listener) else { continue };
         let bytes = handles.config().limits.request_memory_bytes;
         let budget = Budget::scaled(bytes, extras.buffers.connections).fair_by(handles.fairness.clone());
         let context =
-            DoorContext { handles: handles.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
-        serving.spawn(handles.tasks.endless(name, door(context)));
+            ListenerContext { handles: handles.clone(), extras: extras.clone(), budget, listener, stop: stop.clone() };
+        serving.spawn(handles.tasks.endless(name, protocol(context)));
     }
     serving
 }

@@ -7,10 +7,10 @@ use node_cluster::listening::Budget;
 use crate::handles::NodeHandles;
 
 /// Serves one protocol. The task ends after the stop, once it has answered the requests that it has read.
-pub type Door = fn(DoorContext) -> Task;
+pub type Protocol = fn(ListenerContext) -> Task;
 
 /// What a door serves its clients with.
-pub struct DoorContext {
+pub struct ListenerContext {
     pub handles: NodeHandles,
     pub extras: Extras,
     /// Each door has its own, so that publishers blocked by a full disk do not starve the other protocols.
@@ -21,10 +21,10 @@ pub struct DoorContext {
 
 /// The doors that a program is built with. A listener without its door is closed at the start.
 #[derive(Clone, Copy, Default)]
-pub struct Doors {
-    pub admin: Option<Door>,
-    pub kafka: Option<Door>,
-    pub redis: Option<Door>,
-    pub nats: Option<Door>,
-    pub amqp: Option<Door>,
+pub struct Protocols {
+    pub admin: Option<Protocol>,
+    pub kafka: Option<Protocol>,
+    pub redis: Option<Protocol>,
+    pub nats: Option<Protocol>,
+    pub amqp: Option<Protocol>,
 }
