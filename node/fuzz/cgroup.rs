@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use node_base::seams::machine::memory;
+use node_base::platform::machine::memory;
 
 const FILES: [&str; 3] = ["/proc/meminfo", "/proc/self/mountinfo", "/proc/self/cgroup"];
 

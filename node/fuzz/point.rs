@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use node_archive::Archive;
-use node_base::seams::{MemoryStore, ObjectStore};
+use node_base::platform::{MemoryStore, ObjectStore};
 use sha2::{Digest, Sha256};
 use wire::compression::Compression;
 

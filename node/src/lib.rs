@@ -7,7 +7,7 @@ pub mod cli;
 pub mod run;
 
 pub use node_archive::backup;
-pub use node_base::{config, message, metrics, peer, router, rpc, seams, tasks, telemetry};
+pub use node_base::{config, message, metrics, peer, platform, router, rpc, tasks, telemetry};
 #[cfg(feature = "rocks")]
 pub use node_cli::{bench, client};
 pub use node_cluster::{access, listening, log};
@@ -25,4 +25,9 @@ pub use {
 /// The released path of [`handles`].
 pub mod rooms {
     pub use crate::handles::NodeHandles as Rooms;
+}
+
+/// The released path of [`platform`].
+pub mod seams {
+    pub use crate::platform::{Platform as Seams, *};
 }

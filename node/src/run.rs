@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 
 use model::GroupId;
 use node_base::config::{Config, Extras};
-use node_base::seams::Seams;
+use node_base::platform::Platform;
 pub use node_server::{Addresses, Error};
 use node_services::Protocols;
 use node_services::handles::NodeHandles;
@@ -23,21 +23,21 @@ pub const DOORS: Protocols = PROTOCOLS;
 ///
 /// # Errors
 /// It cannot start, or its store or one of its background tasks failed.
-pub async fn run(config: Config, seams: Seams, stop: impl Future<Output = ()>) -> Result<(), Error> {
-    Node::start(config, seams).await?.run_until(stop).await
+pub async fn run(config: Config, platform: Platform, stop: impl Future<Output = ()>) -> Result<(), Error> {
+    Node::start(config, platform).await?.run_until(stop).await
 }
 
 /// A node that runs; [`node_server::Node`] describes its methods. Dropping it without [`Node::stop`] is a crash.
 pub struct Node(node_server::Node);
 
 impl Node {
-    pub async fn start(config: Config, seams: Seams) -> Result<Self, Error> {
-        Self::start_with(config, Extras::default(), seams).await
+    pub async fn start(config: Config, platform: Platform) -> Result<Self, Error> {
+        Self::start_with(config, Extras::default(), platform).await
     }
 
     /// Like [`Self::start`], with certificate files, a fixed token, or listeners for Redis and NATS.
-    pub async fn start_with(config: Config, extras: impl Into<Extras>, seams: Seams) -> Result<Self, Error> {
-        node_server::Node::start(config, extras.into(), seams, PROTOCOLS).await.map(Self)
+    pub async fn start_with(config: Config, extras: impl Into<Extras>, platform: Platform) -> Result<Self, Error> {
+        node_server::Node::start(config, extras.into(), platform, PROTOCOLS).await.map(Self)
     }
 
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use node_base::seams::Clock;
+use node_base::platform::Clock;
 
 /// Milliseconds of the Unix epoch at which every simulation begins (2025-01-01T00:00:00Z).
 pub const EPOCH_MS: u64 = 1_735_689_600_000;

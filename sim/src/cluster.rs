@@ -13,8 +13,8 @@ use node_base::config::{
     Amqp, ArchiveConfig, ArchivePlace, AutoCreate, Config, Extras, Limits, Listener, Listeners, Nats, Raft, Redis,
     Secret, Storage,
 };
-use node_base::seams::formats::Formats;
-use node_base::seams::{EngineFactory, Seams};
+use node_base::platform::formats::Formats;
+use node_base::platform::{EngineFactory, Platform};
 use node_services::handles::NodeHandles;
 
 use crate::clock::SimClock;
@@ -81,7 +81,7 @@ pub struct Machine {
     has_issuers: bool,
     archive: ArchiveConfig,
     scrub_interval: Option<Duration>,
-    seams: Seams,
+    platform: Platform,
     /// The peer and storage formats of the next process.
     formats: Formats,
     /// The secret that the next process proves, and the other one that it accepts.
@@ -109,7 +109,7 @@ impl Machine {
         network.name(sim.lookup(host(number)), number);
         let clock = SimClock::default();
         let (net, formats) = (Arc::new(SimNet(calls)), Formats::OURS);
-        let seams = Seams { net, clock: Arc::new(clock.clone()), engine: disk, formats };
+        let platform = Platform { net, clock: Arc::new(clock.clone()), engine: disk, formats };
         Self {
             host: number,
             has_nats: false,
@@ -117,7 +117,7 @@ impl Machine {
             has_issuers: false,
             archive: ArchiveConfig::default(),
             scrub_interval: None,
-            seams,
+            platform,
             formats,
             secrets: ["", ""],
             clock,
@@ -145,7 +145,7 @@ impl Machine {
     pub fn view(&self) -> View {
         let handles = self.process.as_ref().and_then(Process::handles);
         let runtime = self.process.as_ref().map(Process::runtime);
-        View { node: self.host, state: self.state(), handles, reads: self.seams.formats.storage, runtime }
+        View { node: self.host, state: self.state(), handles, reads: self.platform.formats.storage, runtime }
     }
 
     /// Installs another build for the next start. Returns whether the build changed.
@@ -162,13 +162,13 @@ impl Machine {
     pub fn archive_to(&mut self, objects: &SimObjects) {
         self.archive.to = Some(ArchivePlace::Folder(PathBuf::from("/simulated-archive")));
         self.scrub_interval = objects.scrub_interval();
-        self.seams.engine = objects.beside(self.seams.engine.clone(), self.host);
+        self.platform.engine = objects.beside(self.platform.engine.clone(), self.host);
     }
 
     /// Makes the next processes accept the tokens of `issuers`.
     pub fn trust(&mut self, issuers: &SimIssuers) {
         self.has_issuers = true;
-        self.seams.engine = issuers.beside(self.seams.engine.clone());
+        self.platform.engine = issuers.beside(self.platform.engine.clone());
     }
 
     /// Starts the process. False if there is one.
@@ -195,14 +195,14 @@ impl Machine {
     /// Starts a process with any disk and any settings. The machine must be down.
     pub fn start_on(&mut self, disk: Arc<dyn EngineFactory>, config: Config, extras: Extras) {
         assert!(self.process.is_none(), "host {} already runs a process", self.host);
-        self.seams.engine = disk;
+        self.platform.engine = disk;
         self.launch(config, extras);
     }
 
     fn launch(&mut self, config: Config, extras: Extras) {
-        self.seams.formats = self.formats;
+        self.platform.formats = self.formats;
         self.member = true;
-        self.process = Some(Process::start(config, extras, self.seams.clone()));
+        self.process = Some(Process::start(config, extras, self.platform.clone()));
     }
 
     /// Ends the process at once. False if there is none.

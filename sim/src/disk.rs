@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{GroupId, ReplicaId};
 use node_base::config;
-use node_base::seams::EngineFactory;
+use node_base::platform::EngineFactory;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -11,8 +11,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
 use node_base::config::{self, Issuer};
-use node_base::seams::EngineFactory;
-use node_base::seams::issuers::{IssuerClient, IssuerRequest, PublicKey, SignatureAlgorithm};
+use node_base::platform::EngineFactory;
+use node_base::platform::issuers::{IssuerClient, IssuerRequest, PublicKey, SignatureAlgorithm};
 use serde_json::json;
 
 pub const PODS: &str = "pods";

@@ -13,8 +13,8 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
-use node_base::seams::tls::Binding;
-use node_base::seams::{Io, Listener, Net, Stream};
+use node_base::platform::tls::Binding;
+use node_base::platform::{Io, Listener, Net, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, ReadHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};

@@ -260,7 +260,7 @@ fn damage(nodes: u32, rng: &mut SmallRng, acts: &mut Vec<Act>) {
 mod tests {
     use std::collections::BTreeSet;
 
-    use node_base::seams::formats::Formats;
+    use node_base::platform::formats::Formats;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use node_archive::Archive;
 use node_base::config::{self, ArchiveConfig};
-use node_base::seams::{EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_base::platform::{EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use model::GroupId;
 use node_base::config::{Config, Extras};
-use node_base::seams::Seams;
+use node_base::platform::Platform;
 use node_server::Node;
 use node_services::Protocols;
 use node_services::handles::NodeHandles;
@@ -51,12 +51,12 @@ pub struct Process {
 
 impl Process {
     /// Starts the node; it does something at the next tick.
-    pub fn start(config: Config, extras: Extras, seams: Seams) -> Self {
+    pub fn start(config: Config, extras: Extras, platform: Platform) -> Self {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime without sockets");
         let handles: Arc<Mutex<Option<NodeHandles>>> = Arc::default();
         let (orders, told) = mpsc::channel(ORDERS);
-        let main = runtime.spawn(run(config, extras, seams, handles.clone(), told));
+        let main = runtime.spawn(run(config, extras, platform, handles.clone(), told));
         let started = runtime.block_on(async { Instant::now() });
         Self { runtime, main, handles, orders, started, elapsed: Duration::ZERO }
     }
@@ -112,11 +112,11 @@ impl Drop for Process {
 async fn run(
     config: Config,
     extras: Extras,
-    seams: Seams,
+    platform: Platform,
     handles: Arc<Mutex<Option<NodeHandles>>>,
     mut orders: mpsc::Receiver<Order>,
 ) -> Result<(), String> {
-    let mut node = Node::start(config, extras, seams, PROTOCOLS).await.map_err(|error| error.to_string())?;
+    let mut node = Node::start(config, extras, platform, PROTOCOLS).await.map_err(|error| error.to_string())?;
     *handles.lock() = Some(node.handles().clone());
     let ended = loop {
         tokio::select! { biased;

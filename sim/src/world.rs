@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use node_base::seams::formats::Formats;
+use node_base::platform::formats::Formats;
 use node_cluster::access::Permit;
 use node_services::handles::NodeHandles;
 

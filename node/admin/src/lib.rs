@@ -49,7 +49,7 @@ use std::io;
 
 use axum::Router;
 use futures::FutureExt;
-use node_base::seams::{Listener, Stop};
+use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
 use node_services::ListenerContext;
 use node_services::handles::NodeHandles;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::FusedFuture;
 use model::controller::security::Resource;
-use node_base::seams::{Stop, Stream};
+use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::{Caller, Read};
 use tokio::io::ReadHalf;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use node_base::seams::Stop;
+use node_base::platform::Stop;
 use tokio::io::AsyncRead;
 use tokio::time::timeout;
 use wire::amqp::method::{Method, connection};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use model::controller::topology::Queue;
 use node_base::Base;
 use node_base::metrics::{ListenerLabel, Metrics};
-use node_base::seams::{Listener, Stop};
+use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
 use node_cluster::Cluster;
 use node_cluster::access::Access;

@@ -6,7 +6,7 @@
 //! the data. `writer` compresses and seals it into objects called *packs*, and stores the point after its packs. For a
 //! restore, `fetch` joins a point and its ancestors into an ordinary backup.
 //!
-//! The destination, called the *place*, is accessed through `seams::objects`. Only the command line links the S3
+//! The destination, called the *place*, is accessed through `platform::objects`. Only the command line links the S3
 //! implementation (`node/s3`), and passes it to the node.
 //!
 //! # The archiver and failover

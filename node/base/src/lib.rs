@@ -4,7 +4,7 @@
 //! [`Base`] holds the state that all higher crates share. `rpc` defines the requests between nodes, `peer` transports
 //! them, and `router` knows the local replicas and the leaders. `message` converts messages to and from Kafka records.
 //!
-//! The server has no global state, and reaches the network, clocks and disk only through the traits in `seams`. The
+//! The server has no global state, and reaches the network, clocks and disk only through the traits in `platform`. The
 //! simulation replaces their implementations, and runs many nodes in one process.
 #![forbid(unsafe_code)]
 
@@ -16,9 +16,9 @@ pub mod log_limit;
 pub mod message;
 pub mod metrics;
 pub mod peer;
+pub mod platform;
 pub mod router;
 pub mod rpc;
-pub mod seams;
 pub mod tasks;
 pub mod telemetry;
 

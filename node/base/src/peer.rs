@@ -54,8 +54,8 @@ use raft::{Lane, TransportError};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::platform::{Net, Stop};
 use crate::rpc::questions::Question;
-use crate::seams::{Net, Stop};
 use crate::tasks::Tasks;
 use connector::Connector;
 use directory::Directory;

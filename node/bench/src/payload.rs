@@ -3,7 +3,7 @@
 //! Invariant: all batches of a payload have the same length.
 
 use bytes::Bytes;
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_client::Error;
 use tokio::time::Instant;
 use wire::compression::Compression;

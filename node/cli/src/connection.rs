@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
-use node_base::seams::formats::V18;
+use node_base::platform::formats::V18;
 use node_cluster::{ClientReport, NodeReport, UserTraffic};
 use node_tools::output::{Format, bytes, known, print, time, warn};
 use node_tools::{delete, get, segment, terminal};

@@ -17,9 +17,9 @@ use node_base::config::resources::Machine;
 use node_base::config::settings::Settings;
 use node_base::config::units::{Raw, rounded_bytes};
 use node_base::config::{ArchiveConfig, Config, Extras, Limits, Storage};
-use node_base::seams::files::Files;
-use node_base::seams::issuers::IssuerClient;
-use node_base::seams::{EngineFactory, ObjectError, ObjectStore, Seams, Stop, TunedRocks, machine};
+use node_base::platform::files::Files;
+use node_base::platform::issuers::IssuerClient;
+use node_base::platform::{EngineFactory, ObjectError, ObjectStore, Platform, Stop, TunedRocks, machine};
 use node_base::telemetry;
 use node_server::{Error, Node};
 use node_services::Protocols;
@@ -229,20 +229,20 @@ async fn serve(
     watchdog: &Watchdog,
 ) -> Result<(), Error> {
     let data = config.data.clone();
-    let mut seams = Seams { engine: Arc::new(engine), ..Seams::real() };
+    let mut platform = Platform { engine: Arc::new(engine), ..Platform::real() };
     let mut opening = None;
     if let Some(port) = setup_port {
         let requests = signal(SignalKind::user_defined1())
             .map_err(|error| Error::Internal(format!("cannot install a signal handler: {error}")))?;
         let gate = Arc::new(Gate::new(&config, SocketAddr::from(([127, 0, 0, 1], port))));
-        seams.net = gate.clone();
+        platform.net = gate.clone();
         opening = Some(async move { gate.open_on(requests).await });
     }
 
     // A recheck waits for the other nodes without a time limit.
     let node = tokio::select! {
         biased;
-        node = Node::start(config, extras.clone(), seams, protocols) => node?,
+        node = Node::start(config, extras.clone(), platform, protocols) => node?,
         () = stop.stopped(), if extras.recheck => return Ok(()),
     };
     watchdog.observe(node.storage_stats());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use node_base::config::units::{SECONDS, SeekTo, TimeError, Whence, rounded_duration, since_1970};
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_client::{Client, Offsets};
 use node_tools::output::{counted, time};
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use node_base::config::{Secret, text};
-use node_base::seams::{Net, Stream, TcpNet, tls};
+use node_base::platform::{Net, Stream, TcpNet, tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use wire::kafka::messages::{self, ApiVersionsRequest, MetadataRequest, RequestBody};
 use wire::kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};

@@ -22,7 +22,7 @@ mod write_buffer;
 use std::time::Duration;
 
 use node_base::metrics::ListenerLabel;
-use node_base::seams::{Listener, Stop, Stream};
+use node_base::platform::{Listener, Stop, Stream};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 

@@ -75,7 +75,7 @@ pub struct NodeReport {
     #[schema(required = true)]
     pub duty: String,
     /// The peer and storage formats that the node supports. Null if the responding node has not heard from it yet.
-    pub formats: Option<node_base::seams::formats::Formats>,
+    pub formats: Option<node_base::platform::formats::Formats>,
     /// The node's version and resource usage, only in `/v1/nodes`. Absent if the node does not respond, or if its
     /// newest peer format is below 16.
     #[serde(skip_serializing_if = "Option::is_none")]

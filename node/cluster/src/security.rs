@@ -13,9 +13,9 @@ use model::controller::{self, Code, Command};
 use model::level::Level;
 use model::named::Named;
 use node_base::Base;
+use node_base::platform::tls;
 use node_base::rpc::requests::{self, AwaitImage};
 use node_base::rpc::security::{InsecureClient, NodeSecurity};
-use node_base::seams::tls;
 
 use crate::access::{self, Access, Caller, Permit, RequiredAccess, check_expressions, passwords};
 use crate::metadata::outcome;

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use node_base::seams::{Net, TcpNet, tls};
+use node_base::platform::{Net, TcpNet, tls};
 
 use crate::dialer::Transport;
 use crate::error::{Error, Result};

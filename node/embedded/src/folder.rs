@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use node_base::config::load::{Loaded, Source, Sources, load};
 use node_base::config::settings::Settings;
-use node_base::seams::{Rocks, Seams, TunedRocks};
+use node_base::platform::{Platform, Rocks, TunedRocks};
 use node_services::handles::NodeHandles;
 use wire::amqp::ShortStr;
 
@@ -28,8 +28,8 @@ pub async fn open(folder: &Path, text: &str) -> Result<(Host, Dialer)> {
     let listeners = &settings.node.listeners;
     let (net, pipes) = HostNet::new(listeners.amqp.bind.unwrap_or(PIPES_ONLY), listeners.peer.bind != NOWHERE);
     let engine = Arc::new(TunedRocks::new(settings.resources.engine));
-    let seams = Seams { net: Arc::new(net), engine, ..Seams::real() };
-    let plan = Plan { settings, seams, check: refuse_member_without_listeners, wait_closed, cluster_settings: &[] };
+    let platform = Platform { net: Arc::new(net), engine, ..Platform::real() };
+    let plan = Plan { settings, platform, check: refuse_member_without_listeners, wait_closed, cluster_settings: &[] };
     let (host, started) = Host::start(plan).await?;
 
     // The node takes a pipe for its owner's, and ignores the name and the password.

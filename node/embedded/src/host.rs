@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use node_base::config::settings::Settings;
-use node_base::seams::Seams;
+use node_base::platform::Platform;
 use node_server::{Addresses, Node};
 use node_services::Protocols;
 use node_services::handles::NodeHandles;
@@ -32,7 +32,7 @@ pub type Ended = Arc<SetOnce<Result<()>>>;
 /// What to run.
 pub struct Plan {
     pub settings: Settings,
-    pub seams: Seams,
+    pub platform: Platform,
     /// Called until the node is ready. An error ends the start.
     pub check: fn(&NodeHandles) -> Result<()>,
     /// Called on the node's thread after its end, if it had opened its store.
@@ -105,7 +105,7 @@ fn live(plan: Plan, ready: oneshot::Sender<Started>, stop: watch::Receiver<bool>
     let runtime = runtime.worker_threads(workers as usize).thread_name("flotilla").enable_all();
     let runtime = runtime.build().map_err(no_threads)?;
 
-    let started = runtime.block_on(Node::start(config, extras, plan.seams.clone(), PROTOCOLS));
+    let started = runtime.block_on(Node::start(config, extras, plan.platform.clone(), PROTOCOLS));
     // After these errors, the store's lock may be another node's.
     let never_opened = matches!(
         started,

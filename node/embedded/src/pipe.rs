@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use node_base::seams::{Listener, Net, Stream, TcpNet};
+use node_base::platform::{Listener, Net, Stream, TcpNet};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
@@ -101,7 +101,7 @@ impl Listener for Bound {
 /// The node's end of a pipe.
 struct Pipe(DuplexStream);
 
-impl node_base::seams::Io for Pipe {
+impl node_base::platform::Io for Pipe {
     fn is_in_process(&self) -> bool {
         true
     }

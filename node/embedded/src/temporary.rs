@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use node_base::config::load::{Sources, load};
-use node_base::seams::formats::Formats;
-use node_base::seams::{EngineFactory, Seams, SystemClock, TcpNet};
+use node_base::platform::formats::Formats;
+use node_base::platform::{EngineFactory, Platform, SystemClock, TcpNet};
 use storage::engine::sim::SimDisk;
 
 use crate::error::{Error, Result};
@@ -44,8 +44,9 @@ impl Temporary {
         let loaded = load(&Sources { assignments, ..Sources::default() });
         let settings = loaded.map_err(|error| Error::Failed(error.to_string()))?.settings;
         let clock = Arc::new(SystemClock::new());
-        let seams = Seams { net: Arc::new(TcpNet), clock, engine: Arc::new(Memory), formats: Formats::OURS };
-        let plan = Plan { settings, seams, check: |_| Ok(()), wait_closed: |_| (), cluster_settings: CLUSTER_SETTINGS };
+        let platform = Platform { net: Arc::new(TcpNet), clock, engine: Arc::new(Memory), formats: Formats::OURS };
+        let plan =
+            Plan { settings, platform, check: |_| Ok(()), wait_closed: |_| (), cluster_settings: CLUSTER_SETTINGS };
 
         let (host, started) = Host::start(plan).await?;
         let at = started.addresses;

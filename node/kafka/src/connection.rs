@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use node_base::metrics::ApiLabel;
-use node_base::seams::{Stop, Stream};
+use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::Rate;
 use node_cluster::listening::RequestPermit;

@@ -13,7 +13,7 @@ use model::controller::security::{Kind, Operation, Resource};
 use node_base::Base;
 use node_base::config::{ExtraListener, Extras, Limits};
 use node_base::metrics::{ListenerLabel, Metrics};
-use node_base::seams::{Listener, Stop, Stream};
+use node_base::platform::{Listener, Stop, Stream};
 use node_base::tasks::Task;
 use node_cluster::access::{Access, Action, Caller, Guarded, Meter, Permit, Rate, Throttle};
 use node_cluster::listening::{Budget, ClientListener};

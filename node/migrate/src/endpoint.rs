@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use node_base::config::Secret;
-use node_base::seams::tls::{self, Identity, Pem};
+use node_base::platform::tls::{self, Identity, Pem};
 use node_client::{Credentials, Mechanism};
 use node_tools::credentials::{first_line, read_text, system_ca_file};
 use percent_encoding::percent_decode_str;

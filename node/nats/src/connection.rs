@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::future::{BoxFuture, join};
 use futures::stream::FuturesUnordered;
 use model::controller::security::{Authorization, Resource};
-use node_base::seams::{Stop, Stream};
+use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::access::{AccessError, Read};
 use node_cluster::listening::{WriteError, linger};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::controller::topology::DEFAULT_VHOST;
 use model::level::Level;
-use node_base::seams::Stream;
+use node_base::platform::Stream;
 use node_cluster::RegisteredConnection;
 use node_cluster::access::{Access, AccessError, Caller, PasswordSource, Principal, log_in_by_nkey};
 use node_queues::subjects::SubjectSession;

@@ -4,7 +4,7 @@
 //! outage of the node cuts that short.
 use std::sync::Arc;
 
-use node_base::seams::{Stop, Stream};
+use node_base::platform::{Stop, Stream};
 use node_cluster::RegisteredConnection;
 use node_cluster::listening::{LINGER, WriteError, linger};
 use tokio::io::AsyncWriteExt;

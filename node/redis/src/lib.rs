@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use node_base::metrics::ListenerLabel;
-use node_base::seams::{Listener, Stop};
+use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
 use node_base::{Base, config};
 use node_cluster::Cluster;

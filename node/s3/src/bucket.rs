@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use node_base::config::ArchiveConfig;
-use node_base::seams::{Net, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_base::platform::{Net, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use node_base::config::ArchiveConfig;
-use node_base::seams::ObjectError;
+use node_base::platform::ObjectError;
 use object_store::CredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use parking_lot::Mutex;

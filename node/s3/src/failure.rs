@@ -3,7 +3,7 @@
 
 use std::error::Error;
 
-use node_base::seams::ObjectError;
+use node_base::platform::ObjectError;
 use object_store::RetryError;
 
 pub const CHECK_ENDPOINT: &str = "check archive.endpoint, and that the S3 server is running";

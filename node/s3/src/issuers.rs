@@ -12,8 +12,8 @@ use hyper::client::conn::http1::handshake;
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use node_base::seams::issuers::{IssuerClient, IssuerRequest, KEY_SET_BYTES_MAX};
-use node_base::seams::{Net, TcpNet, tls};
+use node_base::platform::issuers::{IssuerClient, IssuerRequest, KEY_SET_BYTES_MAX};
+use node_base::platform::{Net, TcpNet, tls};
 
 use crate::transport::{drive, system_cas};
 

@@ -14,7 +14,7 @@ mod transport;
 use std::sync::Arc;
 
 use node_base::config::{ArchiveConfig, ArchivePlace};
-use node_base::seams::{FolderStore, ObjectError, ObjectStore, TcpNet};
+use node_base::platform::{FolderStore, ObjectError, ObjectStore, TcpNet};
 
 use bucket::BucketStore;
 pub use issuers::HttpIssuerClient;

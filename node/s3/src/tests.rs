@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use node_base::config::ArchiveConfig;
-use node_base::seams::{Listener, Net, ObjectError, ObjectStore, Stream, tls};
+use node_base::platform::{Listener, Net, ObjectError, ObjectStore, Stream, tls};
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

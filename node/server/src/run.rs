@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use model::GroupId;
 use node_base::config::{Config, Extras};
 use node_base::peer::memory;
-use node_base::seams::{Seams, Stop, Stopper};
+use node_base::platform::{Platform, Stop, Stopper};
 use node_base::tasks::Tasks;
 use node_cluster::bootstrap::Ports;
 use node_services::Protocols;
@@ -64,12 +64,12 @@ pub enum Error {
     #[error("{0}")]
     Internal(String),
     #[error("cannot load tls.certificate, tls.key or tls.client_ca: {0}")]
-    Certificate(node_base::seams::tls::Error),
+    Certificate(node_base::platform::tls::Error),
 }
 
 /// Not by `#[from]`: as a source, the cause would be printed twice.
-impl From<node_base::seams::tls::Error> for Error {
-    fn from(error: node_base::seams::tls::Error) -> Self {
+impl From<node_base::platform::tls::Error> for Error {
+    fn from(error: node_base::platform::tls::Error) -> Self {
         Self::Certificate(error)
     }
 }
@@ -130,12 +130,12 @@ impl Node {
     pub fn start(
         config: Config,
         mut extras: Extras,
-        seams: Seams,
+        platform: Platform,
         protocols: Protocols,
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let listeners::Listeners { clients, mut peer, addresses } =
-                listeners::bind(&config, &mut extras, seams.net.as_ref()).await?;
+                listeners::bind(&config, &mut extras, platform.net.as_ref()).await?;
             let redis_address = extras.redis.bind;
             let nats_address = extras.nats.bind;
             addresses.log_start(&config, &extras);
@@ -143,12 +143,12 @@ impl Node {
             let (stopper, stop) = Stop::channel();
             let (peers_stopper, peers_stop) = Stop::channel();
 
-            let store = parts::open_store(&config, &seams, extras.recheck)?;
+            let store = parts::open_store(&config, &platform, extras.recheck)?;
             if store.is_marked {
-                Box::pin(recheck::run(&config, &seams, &store, peer.as_mut())).await?;
+                Box::pin(recheck::run(&config, &platform, &store, peer.as_mut())).await?;
             }
-            let peers = parts::connect_peers(&config, &seams, &store, &tasks, &peers_stop)?;
-            let parts = parts::build_handles(config, extras.clone(), &seams, store, peers, &tasks, addresses)?;
+            let peers = parts::connect_peers(&config, &platform, &store, &tasks, &peers_stop)?;
+            let parts = parts::build_handles(config, extras.clone(), &platform, store, peers, &tasks, addresses)?;
             let background = background::spawn_tasks(&parts, peer, &stop, &peers_stop);
             let serving = listeners::serve(protocols, clients, &parts.handles, &extras, &stop);
 

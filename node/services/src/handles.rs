@@ -6,7 +6,7 @@ use std::time::Duration;
 use node_archive::Archiver;
 use node_archive::backup::Backups;
 use node_base::config::ArchiveConfig;
-use node_base::seams::EngineFactory;
+use node_base::platform::EngineFactory;
 use node_base::{Base, Context};
 use node_cluster::Cluster;
 use node_cluster::access::Access;

@@ -1,6 +1,6 @@
 //! What a protocol crate provides to the server, and what it gets from the server.
 use node_base::config::Extras;
-use node_base::seams::{Listener, Stop};
+use node_base::platform::{Listener, Stop};
 use node_base::tasks::Task;
 use node_cluster::listening::Budget;
 

@@ -5,7 +5,7 @@ use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::security::{SecurityChange, UserChange};
 use model::limits::QUOTAS_MAX;
 use node::access::{Caller, passwords};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::amqp::frames::start;

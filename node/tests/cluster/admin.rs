@@ -9,7 +9,7 @@ use model::coordinator::{Command, Commit, Offset, Reply, Who};
 use node::access::{Caller, Permit};
 use node::groups::CoordinatorError;
 use node::handles::NodeHandles;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -5,7 +5,7 @@ use model::controller::{NewTopic, STORAGE_VERSION};
 use node::access::Caller;
 use node::cluster::{FeatureChange, random_topic_id};
 use node::handles::NodeHandles;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use storage::compression::{Codec, saved_bytes};
 use storage::engine::sim::SimDisk;
 

@@ -11,7 +11,7 @@ use model::{GroupId, NodeId, PartitionIndex, TopicId};
 use node::Node;
 use node::access::Permit;
 use node::handles::NodeHandles;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 use storage::engine::sim::SimDisk;
 use storage::{LogEntry, Row, RowKind, codec};

@@ -2,8 +2,8 @@
 use model::{GroupId, NodeId};
 use node::base::AskError;
 use node::peer::refusal::RemoteError;
+use node::platform::formats::{Formats, HELLO};
 use node::rpc::requests::{Quorum, Sizes, State};
-use node::seams::formats::{Formats, HELLO};
 
 use crate::cluster::world::{World, eventually};
 

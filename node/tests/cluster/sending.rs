@@ -2,7 +2,7 @@
 use std::net::SocketAddr;
 
 use harness::nats::{Message, Nats};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 use wire::kafka::Batch;
 use wire::kafka::batch::Record;

@@ -15,8 +15,8 @@ use node::cluster::random_topic_id;
 use node::config::{self, Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Raft, Storage};
 use node::handles::NodeHandles;
 use node::log::{AppendRequest, AppendResult, ReadRequest};
-use node::seams::formats::Formats;
-use node::seams::{Clock, EngineFactory, Seams, SystemClock, TcpNet};
+use node::platform::formats::Formats;
+use node::platform::{Clock, EngineFactory, Platform, SystemClock, TcpNet};
 use node::{Error as NodeError, Node};
 use storage::Engine;
 use storage::engine::sim::SimDisk;
@@ -119,8 +119,8 @@ impl World {
         let ahead_ms = self.clocks_ahead_ms.get(&config.node_id).copied().unwrap_or(0);
         let (net, clock) = (Arc::new(TcpNet), Arc::new(ShiftedClock(SystemClock::new(), ahead_ms)));
         let formats = self.formats.get(&config.node_id).copied().unwrap_or(Formats::OURS);
-        let seams = Seams { net, clock, engine, formats };
-        Node::start_with(config, extras, seams).await
+        let platform = Platform { net, clock, engine, formats };
+        Node::start_with(config, extras, platform).await
     }
 
     pub async fn start(&self, node: u32) -> Node {

@@ -1,6 +1,6 @@
 //! Share groups (KIP-932), tested with raw requests. Here: members, the group among other groups, rights and levels.
 use model::controller::security::{Authorization, SecurityChange};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use wire::kafka::messages::{ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, ListGroupsRequest};
 use wire::kafka::{ApiKey, ErrorCode, Str};
 

@@ -6,7 +6,7 @@ use model::coordinator::Command;
 use model::coordinator::transaction::{InitProducer, TransactionChange, TransactionCommand};
 use model::named::Named;
 use node::access::Permit;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use wire::kafka::messages::describe_producers::TopicRequest;
 use wire::kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use wire::kafka::messages::offset_fetch::OffsetFetchRequestTopic;

@@ -2,7 +2,7 @@
 use std::ops::RangeInclusive;
 
 use harness::nats::{Message, Nats};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::support::node::{Node, start_with_protocols};

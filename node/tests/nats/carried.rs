@@ -2,7 +2,7 @@
 use harness::nats::{Message, Nats};
 use node::access::Permit;
 use node::delivery::{RangeBound, ReadRange};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 
 use crate::queues::named::{append, create};

@@ -1,7 +1,7 @@
 //! The headers that a NATS client gets from a stream, by who has written them.
 use harness::nats::{Message, Nats};
 use node::message::marked;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 use wire::compression::Compression;
 use wire::kafka::batch::BatchBuilder;

@@ -3,7 +3,7 @@ use harness::nats::{Message, Nats};
 use model::PartitionIndex;
 use node::access::Permit;
 use node::delivery::{RangeBound, ReadRange, StreamHandle};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 
 use super::jobs::{pull, put_consumer, settle};

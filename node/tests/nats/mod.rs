@@ -19,7 +19,7 @@ use harness::nats::{Message, Nats};
 use model::NodeId;
 use node::access::Caller;
 use node::config::Extras;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 use tokio::time::sleep;
 

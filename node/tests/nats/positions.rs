@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use harness::nats::{Message, Nats};
 use node::access::Permit;
+use node::platform::formats::Formats;
 use node::queues::SeekTo;
-use node::seams::formats::Formats;
 use serde_json::json;
 use tokio::time::sleep;
 

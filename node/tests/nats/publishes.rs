@@ -2,7 +2,7 @@
 use futures::future::join_all;
 use harness::nats::{Message, Nats};
 use node::config::Extras;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 
 use super::metric;

@@ -3,7 +3,7 @@ use std::future::ready;
 
 use harness::nats::{Message, Nats};
 use node::config::Extras;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 
 use super::jobs::{put_consumer, start_with_formats};

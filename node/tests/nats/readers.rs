@@ -7,7 +7,7 @@ use model::PartitionIndex;
 use node::access::Permit;
 use node::config::Extras;
 use node::delivery::{RangeBound, ReadRange, StreamHandle};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::support::node::{Node, start_three_with_extras, start_with_protocols, until};

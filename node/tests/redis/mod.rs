@@ -7,7 +7,7 @@ use model::controller::{Command, CreateTopics, NewTopic};
 use node::access::Permit;
 use node::cluster::random_topic_id;
 use node::config::{Extras, Redis};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};

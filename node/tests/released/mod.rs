@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use harness::{Servers, binary, feed, repository};
 use node::config::Storage;
-use node::seams::{EngineFactory, Rocks};
+use node::platform::{EngineFactory, Rocks};
 
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// The text that 0.4.0 stores as the mark.

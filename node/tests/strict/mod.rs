@@ -8,8 +8,8 @@ use model::exchange::{Binding, Destination};
 use node::access::{Caller, Principal, Read};
 use node::cluster::{FeatureChange, NotSecured};
 use node::monitor::Finding;
+use node::platform::formats::Formats;
 use node::queues::TopologyFailure;
-use node::seams::formats::Formats;
 use serde_json::{Value, json};
 
 use crate::kafka::login::{add_user, secure};

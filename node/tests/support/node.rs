@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::support::client::Client;
 use bytes::Bytes;
 use node::config::{self, Amqp, AutoCreate, Config, Extras, Limits, Listener, Listeners, Raft, Security, Storage};
-use node::seams::formats::Formats;
-use node::seams::{EngineFactory, Seams, SystemClock, TcpNet};
+use node::platform::formats::Formats;
+use node::platform::{EngineFactory, Platform, SystemClock, TcpNet};
 use storage::engine::sim::SimDisk;
 use tokio::time::{Instant, sleep};
 use wire::compression::Compression;
@@ -93,8 +93,8 @@ async fn launch(disk: SimDisk, config: Config, extras: Extras, formats: Formats)
     let id = i32::try_from(config.node_id).expect("a small number");
     let engine = Arc::new(OneDisk(disk.clone()));
     let (net, clock) = (Arc::new(TcpNet), Arc::new(SystemClock::new()));
-    let seams = Seams { net, clock, engine, formats };
-    let running = node::Node::start_with(config, extras, seams).await.expect("a node that starts");
+    let platform = Platform { net, clock, engine, formats };
+    let running = node::Node::start_with(config, extras, platform).await.expect("a node that starts");
     until("a member", || async { running.handles().cluster.health().readiness().ready.then_some(()) }).await;
     Node { id, kafka: running.addresses().kafka, running, disk }
 }

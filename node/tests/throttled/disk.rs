@@ -5,7 +5,7 @@ use bytes::Bytes;
 use harness::nats::{Message, Nats};
 use model::controller::quotas::QuotaEntity;
 use model::controller::security::{Authorization, Role, SecurityChange};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 use tokio::time::sleep;
 use wire::amqp::method::{Method, basic, confirm, connection, queue, tx};

@@ -1,7 +1,7 @@
 //! Publishes, pulls and connections of NATS clients under a quota.
 use harness::nats::{Message, Nats};
 use model::controller::quotas::QuotaEntity;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 
 use super::{set, slow};

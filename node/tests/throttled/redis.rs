@@ -3,7 +3,7 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use model::controller::quotas::QuotaEntity;
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 
 use super::{set, slow};
 use crate::support::node::start_with_protocols;

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use harness::nats::{Message, Nats};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

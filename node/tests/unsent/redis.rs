@@ -3,7 +3,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 
 use super::SLOW_SYNC;
 use crate::support::node::{Node, start_with_protocols, until};

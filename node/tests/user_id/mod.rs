@@ -5,7 +5,7 @@ use node::access::{Caller, Permit, Principal};
 use node::delivery::{RangeBound, ReadRange};
 use node::log::NewRecord;
 use node::message::{Content, PROPERTIES};
-use node::seams::formats::Formats;
+use node::platform::formats::Formats;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

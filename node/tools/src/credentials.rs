@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use node_base::config::{Secret, text};
-use node_base::seams::tls::{self, Identity, Pem};
+use node_base::platform::tls::{self, Identity, Pem};
 use node_client::{Client, Credentials};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

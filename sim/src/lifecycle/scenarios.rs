@@ -5,7 +5,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use node_base::seams::formats::Formats;
+use node_base::platform::formats::Formats;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};

@@ -13,7 +13,7 @@ use model::controller::Image;
 use model::{GroupId, NodeId, StoreId};
 use node_admin::LocalApi;
 use node_base::config::{Config, Extras, Storage};
-use node_base::seams::formats::Formats;
+use node_base::platform::formats::Formats;
 use node_services::handles::NodeHandles;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use node_base::seams::ObjectError;
+use node_base::platform::ObjectError;
 
 use super::names::PointName;
 use crate::backup;

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use node_base::seams::ObjectError;
+use node_base::platform::ObjectError;
 use tokio::task::JoinHandle;
 
 use super::error::FormatError;

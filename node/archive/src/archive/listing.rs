@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use node_base::seams::{FolderStore, StoredObject};
+use node_base::platform::{FolderStore, StoredObject};
 
 use super::error::ChoiceError;
 use super::names::{GenerationName, Name, PointName};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node_base::config::units::duration_in_words;
-use node_base::seams::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_base::platform::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -79,7 +79,7 @@ impl ObjectStore for PacedStore {
 #[cfg(test)]
 mod tests {
     use futures::future::join_all;
-    use node_base::seams::MemoryStore;
+    use node_base::platform::MemoryStore;
     use tokio::time::Instant;
 
     use super::*;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use node_base::seams::{ObjectError, ObjectStore};
+use node_base::platform::{ObjectError, ObjectStore};
 
 use super::error::{ChoiceError, FormatError, MISSING};
 use super::key::ArchiveKey;

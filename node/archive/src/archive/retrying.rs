@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_base::seams::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_base::platform::{ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_base::platform::ObjectError::Unavailable;
+use node_base::platform::Stop;
 use node_base::rpc::archive::{ArchiverReport, CopyProgress, GoodRound, StoredPoint};
-use node_base::seams::ObjectError::Unavailable;
-use node_base::seams::Stop;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -123,7 +123,7 @@ mod tests {
     use std::sync::Arc;
 
     use model::GroupId;
-    use node_base::seams::MemoryStore;
+    use node_base::platform::MemoryStore;
 
     use super::*;
     use crate::backup::{Copied, CopiedGroup, Held, Sink};

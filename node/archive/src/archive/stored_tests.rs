@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::GroupId;
-use node_base::seams::{MemoryStore, ObjectStore};
+use node_base::platform::{MemoryStore, ObjectStore};
 
 use super::names::Name;
 use super::place::MARKER;

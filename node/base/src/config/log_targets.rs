@@ -57,7 +57,7 @@ const PREFIXES: &[(&str, &str)] = &[
     ("node::router", "node_base::router"),
     ("node::run::doors", "node_server::run::listeners"),
     ("node::run", "node_server::run"),
-    ("node::seams", "node_base::seams"),
+    ("node::seams", "node_base::platform"),
     ("node::services", "node_server::services"),
     ("node::shares", "node_queues::shares"),
     ("node::tasks", "node_base::tasks"),

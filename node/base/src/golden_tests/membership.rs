@@ -8,8 +8,8 @@ use model::{GroupId, NodeId, ReplicaId};
 
 use super::{Golden, check, label, member, variants};
 use crate::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Heartbeat, Joined, Joining, Seen};
+use crate::platform::formats::{BASELINE, HELLO, NODE_STATE};
 use crate::router::Led;
-use crate::seams::formats::{BASELINE, HELLO, NODE_STATE};
 
 /// A message with its own version byte.
 trait Message: Debug + PartialEq + Sized {

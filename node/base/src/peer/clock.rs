@@ -10,7 +10,7 @@ use model::NodeId;
 use model::planted::{self, Bug};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::seams::Clock;
+use crate::platform::Clock;
 
 /// Two clocks agree while they are this close. NTP keeps machines far closer.
 pub const TOLERANCE_MS: u64 = 60_000;

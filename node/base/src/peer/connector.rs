@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::directory::Directory;
 use super::hello::{self, HELLO_DEADLINE, Hello, Lane, Testimony};
-use crate::seams::{Net, Stream};
+use crate::platform::{Net, Stream};
 
 /// Makes the connections of one node to others.
 pub struct Connector {

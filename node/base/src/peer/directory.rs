@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::identity::{self, Evidence, HeardProcesses, Identities, Occupant, SelfCheck};
 use super::opening::{Hello, Lane};
 use crate::config::{self, Secret};
-use crate::seams::formats::{Formats, OLDEST_RELEASE};
+use crate::platform::formats::{Formats, OLDEST_RELEASE};
 
 pub use super::identity::{Member, PeerRejection, Registry};
 

@@ -32,9 +32,9 @@ use super::identity::{
 use super::opening::Opening;
 use super::proof::{Proof, transcript};
 use crate::config::Secret;
-use crate::seams::Stream;
-use crate::seams::formats::{BASELINE, HELLO, NAMED, V20};
-use crate::seams::tls::Side;
+use crate::platform::Stream;
+use crate::platform::formats::{BASELINE, HELLO, NAMED, V20};
+use crate::platform::tls::Side;
 
 pub use super::opening::{Hello, Lane};
 

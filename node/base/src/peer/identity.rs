@@ -32,7 +32,7 @@ use storage::runs::{Run, Runs, Start};
 use tokio::time::Instant;
 
 use super::opening::Hello;
-use crate::seams::formats::Formats;
+use crate::platform::formats::Formats;
 
 pub use recheck::Recheck;
 

@@ -26,8 +26,8 @@ use super::frame::{FRAME_BYTES_MAX, Frame, Kind, Slices, read_length, read_rest}
 use super::hello::{Hello, Lane};
 use super::keepalive::{self, Activity};
 use super::refusal::RemoteError;
-use crate::seams::formats::OLDEST;
-use crate::seams::{Stop, Stream};
+use crate::platform::formats::OLDEST;
+use crate::platform::{Stop, Stream};
 use crate::tasks::Tasks;
 
 /// Bytes waiting to be written to one node on one lane. Above it, requests fail at once.
@@ -470,7 +470,7 @@ mod tests {
     use super::super::directory::Directory;
     use super::super::frame::Service;
     use super::*;
-    use crate::seams::TcpNet;
+    use crate::platform::TcpNet;
 
     fn link() -> (Link, Dialler) {
         let directory = Arc::new(Directory::new(NodeId(1), StoreId(1), 1));

@@ -24,10 +24,10 @@ use super::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, Outlook};
 use super::refusal::RemoteError;
 use crate::log_limit::LogLimit;
 use crate::metrics::{ListenerLabel, Metrics};
+use crate::platform::files::Files;
+use crate::platform::{Listener, Stop, Stream};
 use crate::rpc::questions::{Answered, Question};
 use crate::rpc::subjects;
-use crate::seams::files::Files;
-use crate::seams::{Listener, Stop, Stream};
 
 /// Limits concurrent bootstrap connections. A refused node retries.
 pub const BOOTSTRAP_CONNECTIONS_MAX: usize = 64;

@@ -63,7 +63,7 @@ mod tests {
     }
 
     async fn meet(caller: &Directory, called: &Directory) -> std::io::Result<()> {
-        let (mut near, mut far) = crate::seams::Stream::pair();
+        let (mut near, mut far) = crate::platform::Stream::pair();
         let call = hello::call(&mut near, caller, Lane::Append, Some(called.node()));
         tokio::join!(call, hello::answer(&mut far, called, &hello::nobody)).0.map(drop)
     }

@@ -2,7 +2,7 @@
 use model::{NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use crate::seams::formats::Formats;
+use crate::platform::formats::Formats;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -14,10 +14,10 @@ use super::messages::{Heartbeat, Outlook};
 use super::refusal::RemoteError;
 use super::*;
 use crate::metrics::Metrics;
+use crate::platform::formats::Formats;
+use crate::platform::{Listener, Stopper, Stream};
 use crate::rpc::questions::Answered;
 use crate::rpc::subjects::{Batch, Taken};
-use crate::seams::formats::Formats;
-use crate::seams::{Listener, Stopper, Stream};
 
 const OTHER: NodeId = NodeId(2);
 const SECOND: Duration = Duration::from_secs(1);

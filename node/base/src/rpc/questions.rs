@@ -25,7 +25,7 @@ use super::recovery::{RecoveryAnswer, RecoveryQuestion};
 use super::security::NodeSecurity;
 use super::tools;
 use super::transactions::{TransactionAnswer, TransactionQuestion};
-use crate::seams::formats::{BASELINE, NAMED, NODE_STATE, V18, V19, V20};
+use crate::platform::formats::{BASELINE, NAMED, NODE_STATE, V18, V19, V20};
 
 const QUESTION_BYTES_MAX: usize = 64 << 10;
 /// As much as a frame carries: the consumer groups of one node may have a million offsets.

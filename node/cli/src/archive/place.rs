@@ -10,7 +10,7 @@ use clap::Args;
 use node_archive::{Archive, ArchiveKey, ChoiceError, FormatError, Listing, RetryingStore};
 use node_base::config::load::{Sources, load};
 use node_base::config::{ArchiveConfig, ArchivePlace};
-use node_base::seams::ObjectError;
+use node_base::platform::ObjectError;
 use node_tools::{check, output, terminal};
 
 use crate::server;

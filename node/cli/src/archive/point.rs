@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use node_archive::backup::Manifest;
 use node_archive::{Archive, FetchOptions, FormatError, Listing, PointName, Progress, Step};
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_tools::output::{self, Format};
 use node_tools::terminal;
 use serde_json::json;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use node_archive::PointName;
 use node_base::config::units::{TimeError, parse_time, rounded_duration};
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 
 /// Reads `--at` as milliseconds since 1970.
 pub fn moment(text: &str) -> Result<i64, TimeError> {

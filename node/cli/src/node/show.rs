@@ -1,6 +1,6 @@
 //! Nodes as `node ls` and `node describe` show them to people. A figure that is not known is `-`.
 
-use node_base::seams::formats::NODE_STATE;
+use node_base::platform::formats::NODE_STATE;
 use node_cluster::NodeReport;
 use node_tools::output::{bytes, pairs};
 use node_tools::terminal;

@@ -16,7 +16,7 @@ use model::controller::{ControllerMachine, Image, Topic};
 use model::record::BatchKind;
 use node_archive::backup::{BackupFolder, ExpiredRecords, LeftOut, Manifest, find_topic};
 use node_base::message::{Content, PROPERTIES};
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_client::{Backoff, COMMAND_TIMEOUT, Client, ConfigChange, Error, Producer, UNPACKED_BYTES_MAX};
 use node_queues::StreamDeclaration;
 use node_tools::{client_of, output, terminal};

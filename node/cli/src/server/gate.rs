@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use futures::future::BoxFuture;
 use node_base::config::Config;
-use node_base::seams::{Listener, Net, Stream, TcpNet};
+use node_base::platform::{Listener, Net, Stream, TcpNet};
 use node_server::Error;
 use parking_lot::Mutex;
 use tokio::signal::unix::Signal;

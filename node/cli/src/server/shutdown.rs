@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{io, process, thread};
 
-use node_base::seams::{Rocks, Stop};
+use node_base::platform::{Rocks, Stop};
 use rustix::process::{Signal, getpid, kill_process};
 use storage::Stats;
 use tokio::io::AsyncReadExt;

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use node_admin::SecurityReport;
 use node_admin::views::Cluster;
 use node_base::config::units::HostPort;
-use node_base::seams::tls::Pem;
+use node_base::platform::tls::Pem;
 use node_cluster::NodeAddresses;
 use node_tools::files::{NewFile, create_all};
 use node_tools::output::warn;

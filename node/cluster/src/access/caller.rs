@@ -7,7 +7,7 @@ use std::{fmt, io};
 use model::controller::security::{Role, User};
 use node_base::config::UserFrom;
 use node_base::metrics::ListenerLabel;
-use node_base::seams::Stream;
+use node_base::platform::Stream;
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;

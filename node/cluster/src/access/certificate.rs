@@ -8,7 +8,7 @@ use model::controller::security::Authority;
 use node_base::config::Security;
 use node_base::log_limit::LogLimit;
 use node_base::metrics::CertificateLabel;
-use node_base::seams::tls::{self, Identity, Pem, Server};
+use node_base::platform::tls::{self, Identity, Pem, Server};
 use parking_lot::Mutex;
 
 use super::Access;

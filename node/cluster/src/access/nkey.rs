@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use model::controller::{Code, Error};
-use node_base::seams::issuers::{PublicKey, SignatureAlgorithm};
+use node_base::platform::issuers::{PublicKey, SignatureAlgorithm};
 use tokio::time::Instant;
 
 use super::{Access, AccessError, Caller, Principal};

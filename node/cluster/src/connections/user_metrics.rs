@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use node_base::metrics::UserCounters;
-use node_base::seams::ByteMeter;
+use node_base::platform::ByteMeter;
 
 use crate::access::Throttle;
 

@@ -9,7 +9,7 @@ use model::controller::quotas::QUOTA_UNIT;
 use model::controller::security::Resource;
 use model::controller::{Code, Command, CreateTopics, Error, NewTopic, Outcome};
 use model::limits::AUTO_CREATED_PER_ENTRY_MAX;
-use node_base::seams::Stop;
+use node_base::platform::Stop;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use flotilla::{Error, Flotilla, Message};
-use node::seams::{EngineFactory, Rocks};
+use node::platform::{EngineFactory, Rocks};
 
 use crate::suite;
 use crate::support::{MOMENT, Pool, drain, numbers, soon, text};

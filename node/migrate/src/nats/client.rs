@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use async_nats::{Auth, AuthError, ConnectErrorKind, ConnectOptions, Event, Request, RequestErrorKind, ServerInfo};
 use bytes::Bytes;
 use node_base::config::Secret;
-use node_base::seams::{Net, TcpNet};
+use node_base::platform::{Net, TcpNet};
 use node_client::Credentials;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::sync::{OnceCell, watch};

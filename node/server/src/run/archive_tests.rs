@@ -10,7 +10,7 @@ use model::named::Named;
 use node_archive::backup::{BackupFolder, Copied, CopiedGroup, Held, Piece, Sink};
 use node_archive::{Archive, ArchiveKey, ArchiveStatus, ArchiverError, FetchOptions, Generation, RoundState};
 use node_base::config::{ArchiveConfig, Storage};
-use node_base::seams::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_base::platform::{Clock, EngineFactory, MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use node_cluster::access::{Caller, Permit};
 use storage::engine::sim::SimDisk;
 use tokio::time::{Instant, timeout};

@@ -10,7 +10,7 @@ use node_base::peer::directory::Registry;
 use node_base::peer::listener::{self, Server};
 use node_base::peer::messages::Heartbeat;
 use node_base::peer::{heartbeat, memory};
-use node_base::seams::{Listener, Stop};
+use node_base::platform::{Listener, Stop};
 use node_cluster::Judge;
 use node_cluster::access::keep_tokens;
 use node_cluster::bootstrap::Bootstrap;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, select_all};
 use futures::{FutureExt, TryFutureExt};
 use node_base::config::{Config, ExtraListener, Extras};
-use node_base::seams::{Listener, Net, Stop, Stream};
+use node_base::platform::{Listener, Net, Stop, Stream};
 use node_cluster::listening::Budget;
 use node_services::handles::NodeHandles;
 use node_services::{ListenerContext, Protocols};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::controller::{Command, Outcome};
 use model::level::Level;
 use node_base::Membership;
-use node_base::seams::Stop;
+use node_base::platform::Stop;
 use node_cluster::access::Permit;
 use node_cluster::bootstrap::Roster;
 use tokio::sync::{Mutex, oneshot};

@@ -6,7 +6,7 @@ use model::controller::{Command, CreatePartitions, MorePartitions, NewTopic};
 use model::mirror::{MirrorChange, MirrorPhase, MirrorRefusal};
 use model::{PartitionIndex, TopicId};
 use node_base::PartitionRef;
-use node_base::seams::Clock;
+use node_base::platform::Clock;
 use node_cluster::access::{Caller, Permit};
 use node_cluster::log::AppendRequest;
 use node_delivery::mirrors::{MirrorError, MirrorStep, PlacedBatch};

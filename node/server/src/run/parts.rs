@@ -10,8 +10,8 @@ use node_base::metrics::Metrics;
 use node_base::peer::Peers;
 use node_base::peer::clock::SharedClock;
 use node_base::peer::directory::Directory;
+use node_base::platform::{Platform, Stop};
 use node_base::router::{AppendBudget, Router};
-use node_base::seams::{Seams, Stop};
 use node_base::tasks::Tasks;
 use node_base::{Base, Context, Membership, alarm_bytes};
 use node_cluster::access::{Access, Verifier};
@@ -46,8 +46,8 @@ pub(super) struct Parts {
     pub on_failure: OnFailure,
 }
 
-pub(super) fn open_store(config: &Config, seams: &Seams, may_be_marked: bool) -> Result<Store, Error> {
-    let engine = seams.engine.open(&config.data, &config.storage)?;
+pub(super) fn open_store(config: &Config, platform: &Platform, may_be_marked: bool) -> Result<Store, Error> {
+    let engine = platform.engine.open(&config.data, &config.storage)?;
     let owner = storage::Owner { node: NodeId(config.node_id), cluster: config.cluster_id.clone() };
     let (identity, is_marked) = match storage::identity::claim(engine.as_ref(), &owner, StoreId(rand::random())) {
         Err(marked @ storage::Error::Condemned(_)) if may_be_marked => {
@@ -70,7 +70,7 @@ pub(super) fn open_store(config: &Config, seams: &Seams, may_be_marked: bool) ->
 /// Recalls what the disk knows of the other nodes. Each link is dialled on its first use, and ends with `stop`.
 pub(super) fn connect_peers(
     config: &Config,
-    seams: &Seams,
+    platform: &Platform,
     store: &Store,
     tasks: &Tasks,
     stop: &Stop,
@@ -78,7 +78,7 @@ pub(super) fn connect_peers(
     let engine = store.engine.as_ref();
     let boot = rand::random();
     let directory = Directory::new(NodeId(config.node_id), store.identity.store, boot)
-        .with_formats(seams.formats)
+        .with_formats(platform.formats)
         .with_disk(store.engine.clone())
         .with_starts(storage::runs::start(engine, boot)?)
         .with_secrets_of(&config.raft);
@@ -87,13 +87,13 @@ pub(super) fn connect_peers(
         directory.set_cluster(cluster.clone());
     }
 
-    Ok(Arc::new(Peers::new(Arc::new(directory), seams.net.clone(), tasks.clone(), stop.clone())))
+    Ok(Arc::new(Peers::new(Arc::new(directory), platform.net.clone(), tasks.clone(), stop.clone())))
 }
 
 pub(super) fn build_handles(
     config: Config,
     extras: Extras,
-    seams: &Seams,
+    platform: &Platform,
     store: Store,
     peers: Arc<Peers>,
     tasks: &Tasks,
@@ -102,7 +102,7 @@ pub(super) fn build_handles(
     let Store { engine, led_at_shutdown, writer, reader, .. } = store;
     let closed = writer.closed();
     let node = NodeId(config.node_id);
-    let clock = Arc::new(SharedClock::new(seams.clock.clone()));
+    let clock = Arc::new(SharedClock::new(platform.clock.clone()));
     let leader_queue_bytes = extras.buffers.disk_queue.of(config.limits.append_bytes);
     let reserve = Arc::new(raft::DiskReserve::new(alarm_bytes(config.storage.disk_free_bytes_min)));
     let options = raft::Options {
@@ -152,10 +152,16 @@ pub(super) fn build_handles(
     let optional = extras.all_listeners();
     let mut security = extras.security;
     security.names.extend(optional.values().flat_map(|it| hosts_of(Some(it.bind), it.advertise.as_deref())));
-    let verifier = Verifier::load(extras.oauth, seams.engine.issuer_client(), engine.as_ref())?;
+    let verifier = Verifier::load(extras.oauth, platform.engine.issuer_client(), engine.as_ref())?;
     let access = Access::new(base.clone(), security, storage::switches::read(engine.as_ref())?, verifier)?;
-    let handles =
-        NodeHandles::new(base, &context, access, extras.archive, extras.archive_scrub_interval, seams.engine.clone());
+    let handles = NodeHandles::new(
+        base,
+        &context,
+        access,
+        extras.archive,
+        extras.archive_scrub_interval,
+        platform.engine.clone(),
+    );
 
     let bootstrap =
         Arc::new(Bootstrap::new(config, optional, addresses.ports(), peers, engine.clone(), membership.clone())?);

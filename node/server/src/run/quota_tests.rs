@@ -7,7 +7,7 @@ use model::controller::quotas::{QuotaChange, QuotaEntity};
 use model::controller::topology::QueueSpec;
 use model::controller::{Command, CreateTopics, NewTopic};
 use node_base::metrics::ListenerLabel;
-use node_base::seams::Stream;
+use node_base::platform::Stream;
 use node_cluster::LimitReached;
 use node_cluster::access::{Caller, Permit, Principal, Rate};
 use node_services::handles::NodeHandles;

@@ -14,7 +14,7 @@ use node_base::peer::connector::Connector;
 use node_base::peer::directory::{Directory, Registry};
 use node_base::peer::hello::{self, Lane};
 use node_base::peer::identity::Recheck;
-use node_base::seams::{Listener, Seams};
+use node_base::platform::{Listener, Platform};
 use tokio::time::sleep;
 
 use super::parts::Store;
@@ -32,7 +32,7 @@ const HANDSHAKES_MAX: usize = 64;
 /// `Condemned` if the mark stays, or the storage engine's error.
 pub(super) async fn run(
     config: &Config,
-    seams: &Seams,
+    platform: &Platform,
     store: &Store,
     listener: &mut dyn Listener,
 ) -> Result<(), storage::Error> {
@@ -41,7 +41,7 @@ pub(super) async fn run(
     };
     let starts = storage::runs::starts(store.engine.as_ref())?;
     let directory = Directory::new(NodeId(config.node_id), store.identity.store, rand::random())
-        .with_formats(seams.formats)
+        .with_formats(platform.formats)
         .with_disk(store.engine.clone())
         .with_starts(starts.clone())
         .with_secrets_of(&config.raft)
@@ -54,7 +54,7 @@ pub(super) async fn run(
     directory.update(Registry::of(&image));
 
     let recheck = Recheck::new(directory.hello(Lane::Inquiry), starts, Registry::of(&image));
-    let connector = Connector::new(seams.net.clone(), Arc::new(directory));
+    let connector = Connector::new(platform.net.clone(), Arc::new(directory));
     let deciding = async {
         let result = ask_all(&connector, &config.seeds, recheck).await;
         if result.is_err() {

@@ -11,9 +11,9 @@ use model::{NodeId, PartitionIndex};
 use node_base::PartitionRef;
 use node_base::config::{self, Amqp, AutoCreate, Limits, Listener, Raft, Storage};
 use node_base::message::marked;
+use node_base::platform::formats::Formats;
+use node_base::platform::{Clock, EngineFactory, SystemClock, TcpNet};
 use node_base::rpc::queues::{Appended, Request, Response, Unpublished};
-use node_base::seams::formats::Formats;
-use node_base::seams::{Clock, EngineFactory, SystemClock, TcpNet};
 use node_cluster::access::{Caller, Permit};
 use node_cluster::log::AppendRequest;
 use node_delivery::{PublishOptions, TrimRequest, TrimStrategy};
@@ -66,10 +66,10 @@ pub(super) async fn start_with(engine: Arc<dyn EngineFactory>, clock: Arc<dyn Cl
         auto_create: AutoCreate::default(),
         admin_hosts: Vec::new(),
     };
-    let seams = Seams { net: Arc::new(TcpNet), clock, engine, formats: Formats::OURS };
+    let platform = Platform { net: Arc::new(TcpNet), clock, engine, formats: Formats::OURS };
     let protocol: Option<Protocol> = Some(|context| Box::pin(async move { context.stop.stopped().await }));
     let protocols = Protocols { admin: protocol, kafka: protocol, amqp: protocol, ..Protocols::default() };
-    Node::start(config, extras, seams, protocols).await.unwrap()
+    Node::start(config, extras, platform, protocols).await.unwrap()
 }
 
 /// Uses a link, a coordinator and a queue, so that their tasks start. `None` if the node does not serve.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_client::{Client, Error, Position, Producer};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;

@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use node_admin::SecurityReport;
 use node_admin::views::Cluster;
 use node_base::config::units::SeekTo;
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_client::{Backoff, Client, Error, Position, Producer};
 use node_cluster::{Setting, SettingChanged};
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use model::controller::security::check_user_name;
 use node_base::config::{InitialCredentials, Secret};
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_cluster::access::{generate_authority, passwords};
 
 use crate::files::NewFile;

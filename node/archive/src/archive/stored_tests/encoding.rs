@@ -95,7 +95,7 @@ fn a_newer_format_and_impossible_lengths_are_refused() {
 mod sealed {
     use std::sync::Arc;
 
-    use node_base::seams::ObjectStore;
+    use node_base::platform::ObjectStore;
 
     use super::super::{Place, pack_of, replaces};
     use super::{A, FormatError, Point, PointName, name, point};

@@ -1,6 +1,6 @@
 //! What pruning deletes, what it never deletes, and what a kill leaves.
 
-use node_base::seams::ObjectStore;
+use node_base::platform::ObjectStore;
 
 use super::{A, CLUSTER, Place, adds, is_point, pack_of, replaces, unconfirmed};
 use crate::archive::prune::Orphans;

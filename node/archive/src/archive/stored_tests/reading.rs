@@ -7,7 +7,7 @@ use model::command::Payload;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::{Command, ControllerMachine, CreateTopics, NewTopic, Registration};
 use model::{At, GroupId, NodeId, Out, StoreId, TopicId};
-use node_base::seams::{FolderStore, ObjectStore};
+use node_base::platform::{FolderStore, ObjectStore};
 use raft::backup::Frame;
 
 use super::{A, B, CLUSTER, Place, adds, is_point, noise, pack_of, replaces, unconfirmed};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_base::seams::{MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
+use node_base::platform::{MemoryStore, ObjectError, ObjectFuture, ObjectStore, StoredObject};
 use tokio::time::{Instant, sleep};
 
 use super::{A, Place, adds, noise};

@@ -9,7 +9,7 @@ use super::*;
 use crate::config::Secret;
 use crate::golden_tests::{Golden, check, label, variants};
 use crate::peer::identity::HeardProcess;
-use crate::seams::formats::Formats;
+use crate::platform::formats::Formats;
 
 /// A message as it is on the connection.
 fn pin<T: Debug + Serialize + DeserializeOwned>((golden, format): (&mut Golden, u16), name: &str, message: &T) {

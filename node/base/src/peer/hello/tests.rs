@@ -9,7 +9,7 @@ use storage::{Engine, Op, Table};
 use super::super::directory::Member;
 use super::*;
 use crate::config;
-use crate::seams::formats::Formats;
+use crate::platform::formats::Formats;
 
 fn directory(node: u32, store: u64, cluster: Option<&str>) -> Directory {
     let directory = Directory::new(NodeId(node), StoreId(store), 1);

@@ -15,7 +15,7 @@ use crate::peer::bulk::{HELD_BYTES_MAX, Placeholders, SMALL_RESPONSE_BYTES_MAX};
 use crate::peer::frame::{BOOTSTRAP_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Service, Slices, read_length, read_rest};
 use crate::peer::hello::{Hello, Lane};
 use crate::peer::keepalive::{self, Activity};
-use crate::seams::Stream;
+use crate::platform::Stream;
 
 /// A frame, and the memory budget that it holds until it is answered.
 struct Received {

@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use indicatif::ProgressBar;
 use model::controller::topology::{DEFAULT_VHOST, LogKind};
-use node_base::seams::{Clock, SystemClock};
+use node_base::platform::{Clock, SystemClock};
 use node_client::{Client, ConfigChange};
 use node_cluster::ADMIN_ADDRESS_CONFIG;
 use node_delivery::LoadStep;

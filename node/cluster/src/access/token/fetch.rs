@@ -7,7 +7,7 @@ use std::path::Path;
 use model::limits::KEY_SET_BYTES_MAX;
 use node_base::config::Issuer;
 use node_base::config::oauth::{URL_RULE, is_safe_url};
-use node_base::seams::issuers::{IssuerClient, IssuerRequest};
+use node_base::platform::issuers::{IssuerClient, IssuerRequest};
 use serde_json::Value;
 
 pub(super) async fn fetch_key_set(client: &dyn IssuerClient, issuer: &Issuer) -> io::Result<Vec<u8>> {

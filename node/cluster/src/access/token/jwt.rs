@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::limits::{ISSUER_KEYS_MAX, TOKEN_BYTES_MAX, TOKEN_NAME_BYTES_MAX};
 use model::planted::{self, Bug};
-use node_base::seams::issuers::{PublicKey, SignatureAlgorithm};
+use node_base::platform::issuers::{PublicKey, SignatureAlgorithm};
 use serde_json::Value;
 
 use super::refusal::TokenRefusal;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_base::config::Issuer;
-use node_base::seams::issuers::IssuerClient;
+use node_base::platform::issuers::IssuerClient;
 use parking_lot::Mutex;
 use storage::engine::housekeeping;
 use storage::{Engine, issuer_keys};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::future::join_all;
 use model::planted::{self, Bug};
 use node_base::config::Issuer;
+use node_base::platform::issuers::IssuerClient;
 use node_base::rpc::security::IssuerReport;
-use node_base::seams::issuers::IssuerClient;
 use storage::Engine;
 
 use super::jwt::Jwt;

@@ -4,7 +4,7 @@ use node_base::peer::directory::Registry;
 use node_base::peer::hello::Hello;
 use node_base::peer::identity;
 use node_base::peer::messages::{BootstrapRequest, BootstrapResponse, Founding, Joined, Joining, Seen};
-use node_base::seams::formats::V20;
+use node_base::platform::formats::V20;
 
 use super::admission::{self, Rejection};
 use super::{Bootstrap, Error, Roster};

@@ -1,5 +1,5 @@
 //! The delay before a released record is delivered again.
-use node_base::seams::Clock;
+use node_base::platform::Clock;
 use tokio::time::Instant;
 
 use super::*;

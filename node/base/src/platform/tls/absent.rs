@@ -5,7 +5,7 @@ use std::io;
 use model::controller::security::Authority;
 
 use super::{Binding, Error, Identity, Pem, Side};
-use crate::seams::Stream;
+use crate::platform::Stream;
 
 #[derive(Clone)]
 pub struct Server(());

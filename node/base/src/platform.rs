@@ -32,7 +32,7 @@ pub use objects::{FolderStore, MemoryStore, ObjectError, ObjectFuture, ObjectSto
 
 /// A node's access to the outside world.
 #[derive(Clone)]
-pub struct Seams {
+pub struct Platform {
     pub net: Arc<dyn Net>,
     /// Time of day and monotonic time.
     pub clock: Arc<dyn Clock>,
@@ -579,7 +579,7 @@ impl EngineFactory for TunedRocks {
 }
 
 #[cfg(feature = "store")]
-impl Seams {
+impl Platform {
     /// The real world: TCP, the machine's clocks, RocksDB.
     pub fn real() -> Self {
         let net = Arc::new(TcpNet);

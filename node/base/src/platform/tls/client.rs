@@ -9,7 +9,7 @@ use tokio_rustls::TlsConnector;
 
 use super::encrypted::{explained, provider, resolver, roots, stream, unusable};
 use super::{Error, Identity, Pem};
-use crate::seams::Stream;
+use crate::platform::Stream;
 
 /// Cheap to clone.
 #[derive(Clone)]

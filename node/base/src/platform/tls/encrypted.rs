@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
 use super::{Error, Identity, NEW_KEY, OF_A_CA, Pem, VERSION_1, refused_for};
-use crate::seams::{Io, Stream};
+use crate::platform::{Io, Stream};
 
 #[allow(deprecated, reason = "ring has no post-quantum keys, and builds in seconds: docs/adr/020")]
 pub(super) fn provider() -> Arc<CryptoProvider> {

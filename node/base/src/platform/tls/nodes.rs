@@ -15,7 +15,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::encrypted::{provider, stream};
 use super::{Binding, Side};
-use crate::seams::Stream;
+use crate::platform::Stream;
 
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 

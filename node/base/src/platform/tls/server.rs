@@ -9,7 +9,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::encrypted::{explained, provider, resolver, roots, stream, unusable};
 use super::{Error, Identity, Pem};
-use crate::seams::Stream;
+use crate::platform::Stream;
 
 /// Enough for a long chain of certificates. rustls would keep four times as much for each stranger.
 const HANDSHAKE_BYTES_MAX: usize = 16 << 10;
