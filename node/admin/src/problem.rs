@@ -11,7 +11,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::balance::Risk;
 use model::controller::{self, Code, TopologyError};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_cluster::{NotBegun, NotSecured, NotSet, TransferError, access};
 use node_groups::NotRebalanced;
 use node_queues::TopologyFailure;
@@ -149,10 +149,10 @@ impl From<node_base::Error> for Problem {
     }
 }
 
-impl From<AskError> for Problem {
-    fn from(error: AskError) -> Self {
+impl From<PeerCallError> for Problem {
+    fn from(error: PeerCallError) -> Self {
         match &error {
-            AskError::Refused(remote) if remote.is_stream_rejection() => Self::conflict(error.to_string()),
+            PeerCallError::Refused(remote) if remote.is_stream_rejection() => Self::conflict(error.to_string()),
             _ => Self::unavailable(error.to_string()),
         }
     }

@@ -1,7 +1,7 @@
 //! What all rooms of a node stand on: configuration, clock, metrics, the controller's image, the router, peers and the
 //! disk's state. Every room dereferences to [`Base`]. Never knows a room.
 mod advice;
-mod ask;
+mod call;
 pub mod compression;
 mod context;
 mod current;
@@ -32,7 +32,7 @@ use crate::peer::clock::SharedClock;
 use crate::router::{AppendBudget, LocalPartition, ReportedQuorum, Router, Verdicts};
 use crate::tasks::Tasks;
 
-pub use ask::{AskError, Gathered};
+pub use call::{Gathered, PeerCallError};
 pub use context::Context;
 pub use disk_quotas::{DiskQuotaReached, DiskQuotaUsage, DiskQuotas};
 pub use disk_space::alarm_bytes;

@@ -55,7 +55,7 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::platform::{Net, Stop};
-use crate::rpc::questions::Question;
+use crate::rpc::peer_requests::PeerRequest;
 use crate::tasks::Tasks;
 use connector::Connector;
 use directory::Directory;
@@ -197,11 +197,15 @@ impl Peers {
     }
 
     /// Sends a question to `to`, whose format must have the question.
-    pub(crate) fn ask(&self, to: NodeId, question: &Question) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let head = question.encode();
+    pub(crate) fn call_node(
+        &self,
+        to: NodeId,
+        peer_request: &PeerRequest,
+    ) -> BoxFuture<'static, Result<Bytes, Failure>> {
+        let head = peer_request.encode();
         let request = Frame { kind: Kind::Request, service: Service::Ask, id: 0, group: 0, head, body: Vec::new() };
         let pair = self.pair(to);
-        let link = match question.has_large_answer() {
+        let link = match peer_request.has_large_answer() {
             true => pair.snapshot.get_or_init(|| self.link(to, hello::Lane::Snapshot)),
             false => &pair.control,
         };
@@ -281,9 +285,10 @@ impl Peers {
         let (mut stream, other) = self.connector.connect(address, hello::Lane::Bootstrap, None).await?;
         let mine = stream.local_addr().ip();
         let head = request.encode();
-        let ask = Frame { kind: Kind::Request, service: Service::Bootstrap, id: 1, group: 0, head, body: Vec::new() };
+        let message =
+            Frame { kind: Kind::Request, service: Service::Bootstrap, id: 1, group: 0, head, body: Vec::new() };
         let mut slices = Slices::default();
-        slices.push(ask.encode());
+        slices.push(message.encode());
         let answered = async {
             slices.write_to(&mut stream).await?;
             let length = frame::read_length(&mut stream, BOOTSTRAP_FRAME_BYTES_MAX).await?;

@@ -14,7 +14,7 @@ pub mod digests;
 pub mod limits;
 pub mod migrations;
 pub mod mirrors;
-pub mod questions;
+pub mod peer_requests;
 pub mod queues;
 pub mod recovery;
 pub mod repeats;

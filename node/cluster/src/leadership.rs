@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use model::{GroupId, NodeId, ReplicaId};
 use node_base::router::Leadership;
-use node_base::rpc::questions::Quorum;
+use node_base::rpc::peer_requests::Quorum;
 use node_base::rpc::requests::{self, HandOver, Request};
-use node_base::{AskError, Base, PartitionRef};
+use node_base::{Base, PartitionRef, PeerCallError};
 use tokio::time::{Instant, sleep};
 
 use crate::metadata::news::{NEWS_TIMEOUT, wait_until};
@@ -35,7 +35,7 @@ pub enum TransferError {
     Ineligible { node: NodeId, why: &'static str },
     /// The leader refused or did not answer.
     #[error("leadership transfer failed: {0}")]
-    Leader(#[from] AskError),
+    Leader(#[from] PeerCallError),
     #[error("leadership transfer failed: node {0} was elected instead")]
     OtherElected(NodeId),
     #[error("leadership transfer failed: no other node was elected")]
@@ -103,8 +103,8 @@ impl Leaders {
     ///
     /// # Errors
     /// The group has no leader, or the leader does not answer.
-    pub async fn quorum(&self, group: GroupId) -> Result<Quorum, AskError> {
-        self.base.ask_leader(group, requests::Quorum { group }).await
+    pub async fn quorum(&self, group: GroupId) -> Result<Quorum, PeerCallError> {
+        self.base.call_leader(group, requests::Quorum { group }).await
     }
 
     /// Makes the replica on `to` lead a group. Waits until `deadline` for news that would allow the transfer: the
@@ -121,7 +121,7 @@ impl Leaders {
         let before = self.base.router.leader(group);
         let leader = self.leader_to_replace(group, to)?;
         let deadline = Instant::now() + HandOver::WITHIN;
-        self.base.ask(leader, HandOver { group, to }).await?;
+        self.base.call_node(leader, HandOver { group, to }).await?;
 
         loop {
             let Leadership { node, term } = self.base.router.leader(group);

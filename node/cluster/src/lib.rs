@@ -61,7 +61,7 @@ pub use metadata::{Metadata, outcome};
 pub use node_base::router::{NodeFault, Verdict, Verdicts};
 pub use node_base::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 pub use node_base::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport, UserTraffic};
-pub use node_base::rpc::questions::{Channels, DiskContents, Member, NodeState, Quorum};
+pub use node_base::rpc::peer_requests::{Channels, DiskContents, Member, NodeState, Quorum};
 pub use operations::{DrainPlan, NotBegun, Operations, Planner, Reassignments, check_added_replicas};
 pub use replicas::{Difference, Digests, LocalReplicas, repair};
 pub use reports::*;

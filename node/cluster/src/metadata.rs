@@ -197,7 +197,7 @@ impl Metadata {
     /// Waits briefly until the image of every live node has `version`, because the client that made a change may
     /// tell a client of any other node about it.
     pub async fn spread(&self, version: u64) {
-        let _known = self.base.ask_all(AwaitImage { version }).await;
+        let _known = self.base.call_all(AwaitImage { version }).await;
     }
 
     /// Makes one attempt at the controller's current leader. The attempt ends early if another node takes over.

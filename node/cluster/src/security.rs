@@ -123,7 +123,7 @@ impl ClusterSecurity {
             self.access.note_change(caller, action);
         }
 
-        let confirmed = self.base.ask_each(AwaitImage { version: reply.version }).await;
+        let confirmed = self.base.call_each(AwaitImage { version: reply.version }).await;
         let lagging = self.base.image().nodes.keys().copied().filter(|node| !confirmed.contains_key(node)).collect();
         Ok(Secured { results, lagging })
     }
@@ -204,7 +204,7 @@ impl ClusterSecurity {
     ) -> Result<Vec<String>, NotSecured> {
         self.may_secure(caller).await?;
         let image = self.base.image();
-        let reports = self.base.ask_each(requests::Security {}).await;
+        let reports = self.base.call_each(requests::Security {}).await;
         match switch {
             SecuritySwitch::Tls => refuse_nodes(
                 &reports,
@@ -272,7 +272,7 @@ impl ClusterSecurity {
     }
 
     pub async fn check_peer_ports(&self) -> Result<(), controller::Error> {
-        let mut reports = self.base.ask_each(requests::Security {}).await;
+        let mut reports = self.base.call_each(requests::Security {}).await;
         // A node that is silent has a secret if this one has, or the two could never have met.
         for node in self.base.image().nodes.values() {
             let is_loopback = |host: &str| host.parse::<IpAddr>().map_or(host == "localhost", |ip| ip.is_loopback());

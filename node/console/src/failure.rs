@@ -6,7 +6,7 @@ use std::fmt::Display;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use model::controller::{self, Code, TopologyError};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_cluster::access::{AccessError, Forbidden};
 use node_cluster::log::{ProduceError, SearchError};
 use node_cluster::{NotBegun, NotSet};
@@ -74,9 +74,9 @@ impl From<node_base::Error> for Failure {
     }
 }
 
-impl From<AskError> for Failure {
-    fn from(error: AskError) -> Self {
-        let is_rejected = matches!(&error, AskError::Refused(remote) if remote.is_stream_rejection());
+impl From<PeerCallError> for Failure {
+    fn from(error: PeerCallError) -> Self {
+        let is_rejected = matches!(&error, PeerCallError::Refused(remote) if remote.is_stream_rejection());
         Self::new(if is_rejected { REFUSED } else { UNAVAILABLE }, error)
     }
 }

@@ -15,7 +15,7 @@ use model::controller::security::Resource;
 use model::controller::topology::DEFAULT_VHOST;
 use model::limits::CURSOR_NAME_BYTES_MAX;
 use model::stream::{ConsumerView, NamedCursorView, StreamRefusal};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::config::units::Whence;
 use node_base::rpc::cursors::CursorMessage;
 use node_base::rpc::requests::CursorMessages;
@@ -195,7 +195,7 @@ impl CursorAdministration {
     ) -> Result<Vec<CursorMessage>, CursorError> {
         let log = cursor.stream.group();
         let messages =
-            self.context.ask_leader(log, CursorMessages { log, name: cursor.name.clone(), from, count }).await?;
+            self.context.call_leader(log, CursorMessages { log, name: cursor.name.clone(), from, count }).await?;
         messages.ok_or_else(|| cursor.missing())
     }
 
@@ -373,8 +373,8 @@ impl NamedCursor {
     }
 }
 
-impl From<AskError> for CursorError {
-    fn from(error: AskError) -> Self {
+impl From<PeerCallError> for CursorError {
+    fn from(error: PeerCallError) -> Self {
         Self::Unavailable(format!("the leader of the cursor's partition is unavailable: {error}"))
     }
 }

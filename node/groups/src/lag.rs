@@ -9,7 +9,7 @@ use model::controller::internal::CONSUMER_OFFSETS;
 use model::coordinator::{Group, Kind};
 use model::{GroupId, NodeId};
 use node_base::Gathered;
-use node_base::rpc::questions::OffsetLookup;
+use node_base::rpc::peer_requests::OffsetLookup;
 use node_base::rpc::requests::{self, Places};
 use node_cluster::log::bounds;
 use parking_lot::Mutex;
@@ -100,7 +100,7 @@ impl Groups {
         let image = self.image();
         let shards = image.topic(CONSUMER_OFFSETS).into_iter().flat_map(|topic| &topic.partitions);
         let leaders: Vec<_> = shards.map(|shard| (shard.group, self.leader(shard.group).node)).collect();
-        let by_node = self.ask_each(requests::ConsumerGroups {}).await;
+        let by_node = self.call_each(requests::ConsumerGroups {}).await;
 
         // A shard that has changed its leader meanwhile may be in no response.
         let mut silent = 0;
@@ -132,9 +132,9 @@ impl Groups {
 
         // Below level 3 the coordinator may be of a build that only lists all of its groups.
         if coordinator == self.node_id() || self.image().has_level3() {
-            return Ok(self.ask(coordinator, requests::ConsumerGroup { group: id.to_owned() }).await?);
+            return Ok(self.call_node(coordinator, requests::ConsumerGroup { group: id.to_owned() }).await?);
         }
-        let groups = self.ask(coordinator, requests::ConsumerGroups {}).await?;
+        let groups = self.call_node(coordinator, requests::ConsumerGroups {}).await?;
         Ok(groups.into_iter().find(|group| group.group == id))
     }
 
@@ -311,10 +311,11 @@ impl Groups {
         for wanted in self.wanted(groups, aged).await {
             by_leader.entry(wanted.leader).or_default().push(wanted);
         }
-        let questions = by_leader.iter().flat_map(|(leader, all)| all.chunks(PLACES_MAX).map(|some| (*leader, some)));
-        let asked = questions.map(async |(leader, some)| {
+        let peer_requests =
+            by_leader.iter().flat_map(|(leader, all)| all.chunks(PLACES_MAX).map(|some| (*leader, some)));
+        let asked = peer_requests.map(async |(leader, some)| {
             let offsets = some.iter().map(|one| (one.log, one.offset)).collect();
-            some.iter().zip(self.ask(leader, Places { offsets }).await.unwrap_or_default())
+            some.iter().zip(self.call_node(leader, Places { offsets }).await.unwrap_or_default())
         });
         let now_ms = self.clock.wall_ms();
         for (Wanted { row: (group, row), offset, counted, .. }, place) in join_all(asked).await.into_iter().flatten() {

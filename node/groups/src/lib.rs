@@ -33,7 +33,7 @@ use model::{GroupId, NodeId, TopicId};
 use node_base::router::LocalPartition;
 use node_base::router::shard::GroupRequest;
 use node_base::rpc::requests;
-use node_base::{AskError, Base};
+use node_base::{Base, PeerCallError};
 use node_cluster::access::{self, Permit, Read, Run};
 use node_cluster::log::Log;
 use node_cluster::{Cluster, random_topic_id};
@@ -42,7 +42,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub use coordinator::subscriptions::compile as compile_pattern;
 pub use lag::{CoordinatedGroups, ShownGroup};
 pub use node_base::router::shard::{CoordinatorError, GroupHeartbeat, JoinRequest, JoinResult, SyncResult};
-pub use node_base::rpc::questions::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
+pub use node_base::rpc::peer_requests::{ConsumerGroup, GroupMember, GroupState, PartitionLag, Rebalanced};
 pub use node_base::rpc::transactions::{
     PartitionTransactions, TransactionFilter, TransactionKey, TransactionPartition, TransactionReport,
 };
@@ -70,7 +70,7 @@ pub enum NotRebalanced {
     #[error("failed to start a rebalance of the group: {0}")]
     Refused(Code),
     #[error("failed to start a rebalance of the group: {0}")]
-    Coordinator(#[from] AskError),
+    Coordinator(#[from] PeerCallError),
 }
 
 /// Why a group cannot be reported.
@@ -79,7 +79,7 @@ pub enum NotReported {
     #[error(transparent)]
     NoCoordinator(#[from] CoordinatorError),
     #[error(transparent)]
-    Coordinator(#[from] AskError),
+    Coordinator(#[from] PeerCallError),
 }
 
 /// A handle on the consumer groups; cheap to clone.
@@ -256,7 +256,7 @@ impl Groups {
     ) -> Result<Rebalanced, NotRebalanced> {
         let group = group.0;
         let shard = self.shard(group).ok_or(NotRebalanced::Unknown)?;
-        match self.ask_leader(shard, requests::Rebalance { group: group.to_owned(), dry_run }).await? {
+        match self.call_leader(shard, requests::Rebalance { group: group.to_owned(), dry_run }).await? {
             Ok(rebalanced) => Ok(rebalanced),
             Err(Code::GroupIdNotFound) => Err(NotRebalanced::Unknown),
             Err(Code::UnknownMemberId) => Err(NotRebalanced::Empty),

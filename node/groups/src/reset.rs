@@ -9,7 +9,7 @@ use model::controller::security::Resource;
 use model::coordinator::{Code, Command, Commit, Offset, Reply, Who};
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::{GroupId, PartitionIndex};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::config::units::{PastEnd, Whence};
 use node_base::peer::refusal::RemoteError;
 use node_base::rpc::requests::{DeleteGroup, ResetGroup};
@@ -130,7 +130,7 @@ impl Groups {
         let id = id.0;
         let group = self.without_members(id).await?.ok_or_else(|| NotChanged::NoGroup(id.to_owned()))?;
         if !dry_run {
-            let deleted = self.ask(group.coordinator, DeleteGroup { group: id.to_owned() }).await;
+            let deleted = self.call_node(group.coordinator, DeleteGroup { group: id.to_owned() }).await;
             deleted.map_err(|error| not_changed(id, error))?;
         }
         Ok(group)
@@ -195,7 +195,7 @@ impl Groups {
         let mut done = 0;
         for some in targets.chunks(OFFSETS_MAX) {
             let request = ResetGroup { group: group.to_owned(), offsets: some.iter().map(Target::committed).collect() };
-            match self.ask(coordinator, request).await {
+            match self.call_node(coordinator, request).await {
                 Ok(()) => done += some.len(),
                 Err(error) if done == 0 => return Err(not_changed(group, error)),
                 Err(error) => return Err(NotChanged::Partly { why: error.to_string(), done, all: targets.len() }),
@@ -236,11 +236,11 @@ impl Groups {
 }
 
 /// The error for a change that the coordinator refused although the group's report allowed it.
-fn not_changed(group: &str, error: AskError) -> NotChanged {
+fn not_changed(group: &str, error: PeerCallError) -> NotChanged {
     let group = group.to_owned();
     match error {
-        AskError::Refused(RemoteError::GroupHasMembers) => NotChanged::HasMembers { group, members: Vec::new() },
-        AskError::Refused(RemoteError::NoSuchGroup) => NotChanged::NoGroup(group),
+        PeerCallError::Refused(RemoteError::GroupHasMembers) => NotChanged::HasMembers { group, members: Vec::new() },
+        PeerCallError::Refused(RemoteError::NoSuchGroup) => NotChanged::NoGroup(group),
         error => NotChanged::Coordinator(error.into()),
     }
 }

@@ -36,16 +36,16 @@ impl Groups {
             }
         }
 
-        let mut questions = Vec::new();
+        let mut peer_requests = Vec::new();
         for (leader, logs) in by_leader {
             for some in logs.chunks(LOGS_MAX) {
                 let of = Selection { shares_of: some.iter().copied().collect(), ..Selection::default() };
-                questions.push(timeout(LEADER_TIMEOUT, self.ask(leader, NamedCursors { of })));
+                peer_requests.push(timeout(LEADER_TIMEOUT, self.call_node(leader, NamedCursors { of })));
             }
         }
 
         let mut lags = ShareLags::new();
-        for answer in join_all(questions).await {
+        for answer in join_all(peer_requests).await {
             let Ok(Ok(logs)) = answer else { continue };
             for led in logs {
                 let of_log = lags.entry(led.log).or_default();

@@ -10,7 +10,7 @@ use model::coordinator::{Beat, Beaten, Code, Command, Group, Migration, Reply, W
 use model::level::Level;
 use model::limits::GROUP_ID_BYTES_MAX;
 use model::named::Named;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::router::shard::GroupRequest;
 use node_base::rpc::requests;
 use node_cluster::access::{Describe, GroupName, Guarded, Permit, Read, heartbeat_rights};
@@ -26,7 +26,7 @@ pub enum ShareGroupError {
     Coordinator(#[from] CoordinatorError),
     /// The coordinator does not answer, or is changing. The request may be repeated.
     #[error(transparent)]
-    Unanswered(#[from] AskError),
+    Unanswered(#[from] PeerCallError),
 }
 
 /// A ShareGroupHeartbeat request.
@@ -127,7 +127,7 @@ impl Groups {
             return if creates { Err(CoordinatorError::LongGroupId.into()) } else { Ok(Err(Code::GroupIdNotFound)) };
         }
         let coordinator = self.coordinator(group).await?;
-        Ok(self.ask(coordinator, requests::ShareGroup { group: group.to_owned(), change }).await?)
+        Ok(self.call_node(coordinator, requests::ShareGroup { group: group.to_owned(), change }).await?)
     }
 
     /// Reads or changes a share group that is coordinated here. The inner error is the group's own refusal.

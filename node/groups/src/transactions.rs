@@ -43,7 +43,7 @@ use model::limits::GROUP_ID_BYTES_MAX;
 use model::transaction::{Outcome, ProducerEpoch};
 use node_base::PartitionRef;
 use node_base::router::shard::{GroupRequest, TransactionRequest};
-use node_base::rpc::transactions::{TransactionAnswer, TransactionQuestion, Verification};
+use node_base::rpc::transactions::{TransactionQuery, TransactionResponse, Verification};
 use node_cluster::access::{Describe, GroupName, IdempotentWrite, Permit, Read, TransactionalId, Write};
 
 use crate::{CoordinatorError, Groups, read_confirmed};
@@ -219,30 +219,30 @@ impl Groups {
     #[doc(hidden)]
     pub async fn answer_transactions(
         &self,
-        question: TransactionQuestion,
-    ) -> Result<TransactionAnswer, CoordinatorError> {
-        Ok(match question {
-            TransactionQuestion::Verify(verification) => {
-                TransactionAnswer::Verify(verdict(self.verify_here(verification).await)?)
+        request: TransactionQuery,
+    ) -> Result<TransactionResponse, CoordinatorError> {
+        Ok(match request {
+            TransactionQuery::Verify(verification) => {
+                TransactionResponse::Verify(verdict(self.verify_here(verification).await)?)
             }
-            TransactionQuestion::WriteMarkers(markers) => {
-                TransactionAnswer::WriteMarkers(self.write_markers_here(markers).await)
+            TransactionQuery::WriteMarkers(markers) => {
+                TransactionResponse::WriteMarkers(self.write_markers_here(markers).await)
             }
-            TransactionQuestion::List { shard, filter } => {
-                TransactionAnswer::List(self.list_here(shard, &filter).await?)
+            TransactionQuery::List { shard, filter } => {
+                TransactionResponse::List(self.list_here(shard, &filter).await?)
             }
-            TransactionQuestion::Abort { id, number } => {
+            TransactionQuery::Abort { id, number } => {
                 let aborted = self.change_transaction(&id, TransactionChange::Abort { number }, None).await;
-                TransactionAnswer::Abort(verdict(aborted.map(drop))?)
+                TransactionResponse::Abort(verdict(aborted.map(drop))?)
             }
-            TransactionQuestion::Open(only) => {
+            TransactionQuery::Open(only) => {
                 let mut open = self.open_transactions_here();
                 open.retain(|partition| only.is_none_or(|log| log == partition.log));
-                TransactionAnswer::Open(open)
+                TransactionResponse::Open(open)
             }
-            TransactionQuestion::Announce(consent) => {
+            TransactionQuery::Announce(consent) => {
                 self.0.consents.insert(consent);
-                TransactionAnswer::Announce
+                TransactionResponse::Announce
             }
         })
     }

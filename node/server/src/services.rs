@@ -13,7 +13,7 @@ use node_base::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat, 
 use node_base::peer::refusal::RemoteError;
 use node_base::router::{PeerState, Router};
 use node_base::rpc::cursors::ActiveConsumer;
-use node_base::rpc::questions::{Answered, Question};
+use node_base::rpc::peer_requests::{PeerRequest, PeerResponse};
 use node_base::rpc::subjects;
 use node_base::rpc::tools::{Request, Response};
 use node_cluster::ClientScope;
@@ -53,9 +53,13 @@ impl Services for NodeServices {
         async move { handles.cluster.metadata().serve_control(command).await }.boxed()
     }
 
-    fn ask(&self, _from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
+    fn serve_request(
+        &self,
+        _from: NodeId,
+        peer_request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerResponse, RemoteError>> {
         let handles = self.handles.clone();
-        async move { answer(&handles, question).await }.boxed()
+        async move { answer(&handles, peer_request).await }.boxed()
     }
 
     fn queue(
@@ -122,79 +126,83 @@ fn active_consumers(handles: &NodeHandles, of: Option<GroupId>) -> Vec<ActiveCon
     active
 }
 
-async fn answer(handles: &NodeHandles, question: Question) -> Result<Answered, RemoteError> {
+async fn answer(handles: &NodeHandles, peer_request: PeerRequest) -> Result<PeerResponse, RemoteError> {
     let NodeHandles { cluster, groups, queues, .. } = handles;
     let reports = queues.delivery().reports();
-    Ok(match question {
-        Question::HandOver { group, to } => {
+    Ok(match peer_request {
+        PeerRequest::HandOver { group, to } => {
             cluster.leaders().hand_over_here(group, to).await?;
-            Answered::HandedOver
+            PeerResponse::HandedOver
         }
-        Question::Quorum(group) => Answered::Quorum(cluster.leaders().quorum_here(group)?),
-        Question::Sizes => Answered::Sizes(cluster.sizes_here()),
-        Question::TenantSizes => Answered::Sizes(cluster.tenant_sizes_here()),
-        Question::Image(version) => {
+        PeerRequest::Quorum(group) => PeerResponse::Quorum(cluster.leaders().quorum_here(group)?),
+        PeerRequest::Sizes => PeerResponse::Sizes(cluster.sizes_here()),
+        PeerRequest::TenantSizes => PeerResponse::Sizes(cluster.tenant_sizes_here()),
+        PeerRequest::Image(version) => {
             cluster.metadata().await_image_here(version).await?;
-            Answered::Image
+            PeerResponse::Image
         }
-        Question::State => Answered::State(cluster.health().state_here()),
-        Question::NearLimits => Answered::NearLimits(Report(handles.monitor.near_limits_here())),
-        Question::Duplicates => Answered::Duplicates(Report(handles.peers.directory().duplicates())),
-        Question::Migrations => Answered::Migrations(Report(node_services::monitor::migrations_here(cluster))),
-        Question::Digests => Answered::Digests(Report(cluster.digests().digests_here().await)),
-        Question::LastIndex(group) => Answered::LastIndex(cluster.digests().last_index_here(group).await?),
-        Question::DiskContents => {
-            Answered::DiskContents(Report(handles.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
+        PeerRequest::State => PeerResponse::State(cluster.health().state_here()),
+        PeerRequest::NearLimits => PeerResponse::NearLimits(Report(handles.monitor.near_limits_here())),
+        PeerRequest::Duplicates => PeerResponse::Duplicates(Report(handles.peers.directory().duplicates())),
+        PeerRequest::Migrations => PeerResponse::Migrations(Report(node_services::monitor::migrations_here(cluster))),
+        PeerRequest::Digests => PeerResponse::Digests(Report(cluster.digests().digests_here().await)),
+        PeerRequest::LastIndex(group) => PeerResponse::LastIndex(cluster.digests().last_index_here(group).await?),
+        PeerRequest::DiskContents => {
+            PeerResponse::DiskContents(Report(handles.log_reader.disk_usage().map_err(RemoteError::failed)?.into()))
         }
-        Question::Connections => Answered::Connections(cluster.connections().connections_here()),
-        Question::Publishers => Answered::Publishers(cluster.connections().publishers_here()),
-        Question::Security => Answered::Security(Report(handles.access.report_here())),
-        Question::CloseConnection { name, why } => {
-            Answered::Closed(cluster.connections().close_connection_here(ClientScope::Amqp, &name, &why))
+        PeerRequest::Connections => PeerResponse::Connections(cluster.connections().connections_here()),
+        PeerRequest::Publishers => PeerResponse::Publishers(cluster.connections().publishers_here()),
+        PeerRequest::Security => PeerResponse::Security(Report(handles.access.report_here())),
+        PeerRequest::CloseConnection { name, why } => {
+            PeerResponse::Closed(cluster.connections().close_connection_here(ClientScope::Amqp, &name, &why))
         }
-        Question::Clients => Answered::Clients(Report(cluster.connections().clients_here())),
-        Question::CloseClient { name, why } => {
-            Answered::Closed(cluster.connections().close_connection_here(ClientScope::All, &name, &why))
-        }
-
-        Question::Backup(id, step) => handles.backups.serve_peer(id, step.0).await?,
-        Question::Recovery(question) => handles.recovery.serve_peer(question.0).await?,
-
-        Question::Places(offsets) => Answered::Places(groups.places(&offsets).await),
-        Question::ConsumerGroups => Answered::ConsumerGroups(groups.groups_coordinated_here().await.groups),
-        Question::ConsumerGroup(id) => {
-            Answered::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(RemoteError::failed)?)
-        }
-        Question::CommittedTopics(shard) => {
-            Answered::CommittedTopics(groups.committed_topics_here(shard).await.map_err(RemoteError::failed)?)
-        }
-        Question::Rebalance { group, dry_run } => {
-            Answered::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(RemoteError::failed)?)
-        }
-        Question::ShareGroup(group, change) => {
-            Answered::ShareGroup(Report(groups.share_group_here(group, change.0).await.map_err(RemoteError::failed)?))
-        }
-        Question::Transactions(question) => {
-            Answered::Transactions(Report(groups.answer_transactions(question.0).await.map_err(RemoteError::failed)?))
+        PeerRequest::Clients => PeerResponse::Clients(Report(cluster.connections().clients_here())),
+        PeerRequest::CloseClient { name, why } => {
+            PeerResponse::Closed(cluster.connections().close_connection_here(ClientScope::All, &name, &why))
         }
 
-        Question::Queues(only) => Answered::Queues(reports.stats_here(only)),
-        Question::Channels(queue) => Answered::Channels(reports.channels_here(queue)),
-        Question::ActiveConsumers(log) => Answered::ActiveConsumers(active_consumers(handles, log)),
-        Question::HistoryBytes(queue) => Answered::HistoryBytes(queues.history().history_bytes_here(queue)?),
-        Question::HotKey(queue) => Answered::HotKey(Report(reports.hot_key_here(queue).await?)),
-        Question::ReachedBounds => Answered::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await)),
-        Question::Strings(log) => Answered::Strings(Report(queues.streams().strings_state_here(log)?)),
-        Question::Trim(queue, before) => Answered::Trimmed(handles.log.trim_here(queue, before).await?),
+        PeerRequest::Backup(id, step) => handles.backups.serve_peer(id, step.0).await?,
+        PeerRequest::Recovery(peer_request) => handles.recovery.serve_peer(peer_request.0).await?,
 
-        Question::NamedCursors(of) => Answered::NamedCursors(Report(reports.logs_led_here(&of.0).await)),
-        Question::CursorMessages { log, name, from, count } => {
-            Answered::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
+        PeerRequest::Places(offsets) => PeerResponse::Places(groups.places(&offsets).await),
+        PeerRequest::ConsumerGroups => PeerResponse::ConsumerGroups(groups.groups_coordinated_here().await.groups),
+        PeerRequest::ConsumerGroup(id) => {
+            PeerResponse::ConsumerGroups(groups.group_coordinated_here(&id).await.map_err(RemoteError::failed)?)
+        }
+        PeerRequest::CommittedTopics(shard) => {
+            PeerResponse::CommittedTopics(groups.committed_topics_here(shard).await.map_err(RemoteError::failed)?)
+        }
+        PeerRequest::Rebalance { group, dry_run } => {
+            PeerResponse::Rebalance(groups.rebalance_here(&group, dry_run).await.map_err(RemoteError::failed)?)
+        }
+        PeerRequest::ShareGroup(group, change) => PeerResponse::ShareGroup(Report(
+            groups.share_group_here(group, change.0).await.map_err(RemoteError::failed)?,
+        )),
+        PeerRequest::Transactions(peer_request) => PeerResponse::Transactions(Report(
+            groups.answer_transactions(peer_request.0).await.map_err(RemoteError::failed)?,
+        )),
+
+        PeerRequest::Queues(only) => PeerResponse::Queues(reports.stats_here(only)),
+        PeerRequest::Channels(queue) => PeerResponse::Channels(reports.channels_here(queue)),
+        PeerRequest::ActiveConsumers(log) => PeerResponse::ActiveConsumers(active_consumers(handles, log)),
+        PeerRequest::HistoryBytes(queue) => PeerResponse::HistoryBytes(queues.history().history_bytes_here(queue)?),
+        PeerRequest::HotKey(queue) => PeerResponse::HotKey(Report(reports.hot_key_here(queue).await?)),
+        PeerRequest::ReachedBounds => {
+            PeerResponse::ReachedBounds(Report(reports.reached_bounds_with_keys_here().await))
+        }
+        PeerRequest::Strings(log) => PeerResponse::Strings(Report(queues.streams().strings_state_here(log)?)),
+        PeerRequest::Trim(queue, before) => PeerResponse::Trimmed(handles.log.trim_here(queue, before).await?),
+
+        PeerRequest::NamedCursors(of) => PeerResponse::NamedCursors(Report(reports.logs_led_here(&of.0).await)),
+        PeerRequest::CursorMessages { log, name, from, count } => {
+            PeerResponse::CursorMessages(Report(reports.messages_here(log, &name, from, count).await?))
         }
 
-        Question::Archiver(question) => Answered::Archiver(Report(handles.archiver.serve_peer(question.0).await?)),
+        PeerRequest::Archiver(peer_request) => {
+            PeerResponse::Archiver(Report(handles.archiver.serve_peer(peer_request.0).await?))
+        }
 
-        Question::Tools(request) => Answered::Tools(answer_tools(handles, request).await?),
+        PeerRequest::Tools(request) => PeerResponse::Tools(answer_tools(handles, request).await?),
     })
 }
 

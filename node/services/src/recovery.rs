@@ -29,10 +29,10 @@ use model::NodeId;
 use model::controller::recovery::Installation;
 use model::controller::security::Role;
 use node_base::peer::refusal::RemoteError;
-use node_base::rpc::questions::Answered;
-use node_base::rpc::recovery::RecoveryQuestion;
+use node_base::rpc::peer_requests::PeerResponse;
+use node_base::rpc::recovery::RecoveryCall;
 use node_base::rpc::requests::Request;
-use node_base::{AskError, Base, Context};
+use node_base::{Base, Context, PeerCallError};
 use node_cluster::access::{Access, AccessError, AccessKind, Caller, RequiredAccess};
 use node_delivery::QueueGateway;
 use node_groups::Groups;
@@ -68,13 +68,13 @@ pub enum RecoveryError {
     #[error(transparent)]
     Plan(#[from] PlanError),
     #[error("node {node} must take part in the recovery, because it is not named as lost: {error}")]
-    NotSurveyed { node: NodeId, error: AskError },
+    NotSurveyed { node: NodeId, error: PeerCallError },
     #[error(transparent)]
     UnconfirmedLoss(#[from] UnconfirmedLoss),
     #[error("node {0} has just joined the cluster, or takes part in another recovery")]
     NotFrozen(NodeId),
     #[error("a step failed on node {node}: {error}")]
-    StepFailed { node: NodeId, error: AskError },
+    StepFailed { node: NodeId, error: PeerCallError },
     #[error(
         "offsets and transactions could not be checked, because some partitions have no leader yet; `flotilla cluster \
          health` lists them"
@@ -144,16 +144,16 @@ impl Recovery {
     }
 
     #[doc(hidden)]
-    pub async fn serve_peer(&self, question: RecoveryQuestion) -> Result<Answered, RemoteError> {
-        Box::pin(participant::answer(self, question)).await
+    pub async fn serve_peer(&self, request: RecoveryCall) -> Result<PeerResponse, RemoteError> {
+        Box::pin(participant::answer(self, request)).await
     }
 
-    /// Like [`Base::ask`], but waits for the connection to open.
-    async fn ask_survivor<R: Request + Clone>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+    /// Like [`Base::call_node`], but waits for the connection to open.
+    async fn ask_survivor<R: Request + Clone>(&self, node: NodeId, request: R) -> Result<R::Response, PeerCallError> {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         loop {
-            match self.ask(node, request.clone()).await {
-                Err(AskError::Unreachable(_)) if Instant::now() < deadline => {}
+            match self.call_node(node, request.clone()).await {
+                Err(PeerCallError::Unreachable(_)) if Instant::now() < deadline => {}
                 result => return result,
             }
             sleep(RETRY_INTERVAL).await;

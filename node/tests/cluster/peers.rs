@@ -16,7 +16,7 @@ use node::peer::messages::{BootstrapRequest, BootstrapResponse, Heartbeat};
 use node::peer::refusal::RemoteError;
 use node::platform::formats::HELLO;
 use node::platform::{Net, Stop, Stopper, TcpNet};
-use node::rpc::questions::{Answered, Question};
+use node::rpc::peer_requests::{PeerRequest, PeerResponse};
 use node::tasks::Tasks;
 use raft::{Frame, Lane, Transport, TransportError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,8 +44,8 @@ impl Services for Echo {
     fn control(&self, _: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>> {
         Box::pin(async move { Ok(command) })
     }
-    fn ask(&self, _: NodeId, _: Question) -> BoxFuture<'static, Result<Answered, RemoteError>> {
-        Box::pin(async { Ok(Answered::HandedOver) })
+    fn serve_request(&self, _: NodeId, _: PeerRequest) -> BoxFuture<'static, Result<PeerResponse, RemoteError>> {
+        Box::pin(async { Ok(PeerResponse::HandedOver) })
     }
     fn queue(
         &self,

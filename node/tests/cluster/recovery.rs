@@ -290,9 +290,9 @@ async fn an_interrupted_recovery_survives_a_restart_and_is_finished_through_anot
     scene.kill(&[3]).await;
 
     let freeze = TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze };
-    scene.nodes[&1].handles().ask(NodeId(1), freeze).await.unwrap();
+    scene.nodes[&1].handles().call_node(NodeId(1), freeze).await.unwrap();
     let of_other_run = TakeRecoveryStep { token: 8, step: RecoveryStep::Finish };
-    let refusal = scene.nodes[&1].handles().ask(NodeId(1), of_other_run).await.unwrap_err();
+    let refusal = scene.nodes[&1].handles().call_node(NodeId(1), of_other_run).await.unwrap_err();
     assert_eq!(refusal.to_string(), "another recovery has started");
 
     scene.kill(&[1]).await;
@@ -545,7 +545,7 @@ async fn an_administrator_recovers_a_secure_cluster_through_a_frozen_and_restart
     cluster.security().make_authority(&owner).await.unwrap();
     cluster.security().secure_one(&owner, SecurityChange::RequireLogin(true)).await.unwrap();
     scene.kill(&[2, 3]).await;
-    cluster.ask(NodeId(1), TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze }).await.unwrap();
+    cluster.call_node(NodeId(1), TakeRecoveryStep { token: 7, step: RecoveryStep::Freeze }).await.unwrap();
     drop(cluster);
     scene.kill(&[1]).await;
     scene.start(1).await;

@@ -1,6 +1,6 @@
 //! Requests between nodes: each way to fail has an error of its own, whichever node is asked.
 use model::{GroupId, NodeId};
-use node::base::AskError;
+use node::base::PeerCallError;
 use node::peer::refusal::RemoteError;
 use node::platform::formats::{Formats, HELLO};
 use node::rpc::requests::{Quorum, Sizes, State};
@@ -15,9 +15,12 @@ async fn a_refusal_keeps_its_type_from_this_node_and_from_another() {
 
     for node in [NodeId(1), NodeId(2)] {
         eventually("a connection", || node == handles.node_id() || handles.groups.is_connected(node)).await;
-        assert_eq!(handles.ask(node, Quorum { group: unknown }).await, Err(AskError::Refused(RemoteError::NotLeader)));
+        assert_eq!(
+            handles.call_node(node, Quorum { group: unknown }).await,
+            Err(PeerCallError::Refused(RemoteError::NotLeader))
+        );
     }
-    assert_eq!(handles.ask_leader(unknown, Quorum { group: unknown }).await, Err(AskError::NoLeader));
+    assert_eq!(handles.call_leader(unknown, Quorum { group: unknown }).await, Err(PeerCallError::NoLeader));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -31,10 +34,10 @@ async fn an_older_build_differs_from_a_node_that_is_down() {
     let handles = nodes[0].handles();
     eventually("a connection", || handles.groups.is_connected(NodeId(3))).await;
 
-    assert_eq!(handles.ask(NodeId(3), State {}).await, Err(AskError::OlderBuild(NodeId(3))));
-    assert_eq!(handles.ask(NodeId(3), Sizes {}).await, Ok(Vec::new()));
+    assert_eq!(handles.call_node(NodeId(3), State {}).await, Err(PeerCallError::OlderBuild(NodeId(3))));
+    assert_eq!(handles.call_node(NodeId(3), Sizes {}).await, Ok(Vec::new()));
 
     older.kill().await;
     eventually("no connection", || !handles.groups.is_connected(NodeId(3))).await;
-    assert_eq!(handles.ask(NodeId(3), State {}).await, Err(AskError::Unreachable(NodeId(3))));
+    assert_eq!(handles.call_node(NodeId(3), State {}).await, Err(PeerCallError::Unreachable(NodeId(3))));
 }

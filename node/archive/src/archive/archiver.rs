@@ -8,12 +8,12 @@ use model::controller::security::Role;
 use model::controller::{ArchiveSettings, Command, Image};
 use model::level::{Level, LevelTooLow};
 use model::named::Named;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::config::ArchiveConfig;
 use node_base::config::units::show_duration;
 use node_base::peer::refusal::RemoteError;
 use node_base::platform::EngineFactory;
-use node_base::rpc::archive::{ArchiveQuestion, ArchiverReport, CopyProgress, FullBackup, GoodRound};
+use node_base::rpc::archive::{ArchiveRequest, ArchiverReport, CopyProgress, FullBackup, GoodRound};
 use node_base::rpc::requests::{ArchiverState, BeginGeneration, BeginRound, ProbeArchive};
 use node_cluster::access::{AccessError, AccessKind, Caller, Permit, RequiredAccess};
 use node_cluster::{Cluster, NotSet, outcome};
@@ -51,7 +51,7 @@ pub enum ArchiverError {
     #[error("{0}")]
     NodesDiffer(String),
     #[error("node {node} cannot archive: {error}")]
-    Node { node: NodeId, error: AskError },
+    Node { node: NodeId, error: PeerCallError },
     #[error(transparent)]
     Level(#[from] LevelTooLow),
     #[error(transparent)]
@@ -159,7 +159,7 @@ impl Archiver {
         // A change of the schedule must not mark the disk below a folder that is not mounted.
         let may_mark = !present.is_on || present == settings;
         for (&node, report) in &mut reports {
-            let probed = self.cluster.ask(node, ProbeArchive { marks: may_mark && node == first }).await;
+            let probed = self.cluster.call_node(node, ProbeArchive { marks: may_mark && node == first }).await;
             *report = probed.map_err(|error| ArchiverError::Node { node, error })?;
         }
         if let Some(difference) = status::differences(&reports).pop() {
@@ -191,13 +191,13 @@ impl Archiver {
     /// Asks for a round that begins after this call, and does not wait for it: see [`ArchiveStatus::state_of`].
     pub async fn now(&self, caller: &Caller) -> Result<RoundTicket, ArchiverError> {
         let node = self.archiver_for(caller).await?;
-        ticket(node, self.cluster.ask(node, BeginRound {}).await)
+        ticket(node, self.cluster.call_node(node, BeginRound {}).await)
     }
 
     /// Like [`Self::now`], and also asks for a new generation: see [`ArchiveStatus::full_backup`].
     pub async fn renew(&self, caller: &Caller) -> Result<RoundTicket, ArchiverError> {
         let node = self.archiver_for(caller).await?;
-        ticket(node, self.cluster.ask(node, BeginGeneration {}).await)
+        ticket(node, self.cluster.call_node(node, BeginGeneration {}).await)
     }
 
     async fn archiver_for(&self, caller: &Caller) -> Result<NodeId, ArchiverError> {
@@ -217,7 +217,7 @@ impl Archiver {
     /// Also notes the newest good round, so that the archive's age outlives the archiver.
     pub(super) async fn reports(&self) -> Reports {
         let asked = Instant::now();
-        let reports = self.cluster.ask_each(ArchiverState {}).await;
+        let reports = self.cluster.call_each(ArchiverState {}).await;
 
         let mut state = self.state();
         if let Some(heard) = status::newest_good(&reports)
@@ -247,17 +247,17 @@ impl Archiver {
     }
 
     #[doc(hidden)]
-    pub async fn serve_peer(&self, question: ArchiveQuestion) -> Result<ArchiverReport, RemoteError> {
-        if let ArchiveQuestion::Probe { marks } = question {
+    pub async fn serve_peer(&self, request: ArchiveRequest) -> Result<ArchiverReport, RemoteError> {
+        if let ArchiveRequest::Probe { marks } = request {
             self.probe(marks).await.map_err(RemoteError::failed)?;
         }
 
         let mut state = self.state();
-        if question == ArchiveQuestion::BeginGeneration {
+        if request == ArchiveRequest::BeginGeneration {
             state.is_renewal_requested = true;
             state.renewal_error = None;
         }
-        if matches!(question, ArchiveQuestion::BeginRound | ArchiveQuestion::BeginGeneration) {
+        if matches!(request, ArchiveRequest::BeginRound | ArchiveRequest::BeginGeneration) {
             state.is_round_wanted = true;
             self.signals.schedule.notify_one();
         }
@@ -364,7 +364,7 @@ impl State {
     }
 }
 
-fn ticket(node: NodeId, response: Result<ArchiverReport, AskError>) -> Result<RoundTicket, ArchiverError> {
+fn ticket(node: NodeId, response: Result<ArchiverReport, PeerCallError>) -> Result<RoundTicket, ArchiverError> {
     let rounds = response.map_err(|error| ArchiverError::Node { node, error })?.rounds;
     Ok(RoundTicket { run: rounds.run, round: rounds.begun + 1 })
 }

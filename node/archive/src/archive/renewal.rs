@@ -100,7 +100,7 @@ async fn is_oversized(archiver: &Archiver, chain: &Chain) -> bool {
         return false;
     }
     let mut logs = BTreeMap::new();
-    for (group, bytes) in archiver.cluster.ask_all(Sizes {}).await.into_iter().flatten() {
+    for (group, bytes) in archiver.cluster.call_all(Sizes {}).await.into_iter().flatten() {
         let largest = logs.entry(group).or_insert(0);
         *largest = bytes.max(*largest);
     }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt, join_all};
 use model::named::Report;
 use model::{GroupId, NodeId};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::peer::refusal::RemoteError;
-use node_base::rpc::backups::{BackupAnswer, BackupStep, Frames, GROUPS_PER_QUESTION, Indexes, NodeCut};
-use node_base::rpc::questions::Answered;
+use node_base::rpc::backups::{BackupResponse, BackupStep, Frames, GROUPS_PER_REQUEST, Indexes, NodeCut};
+use node_base::rpc::peer_requests::PeerResponse;
 use node_base::rpc::requests::{EndBackup, PauseForBackup, ReadCut, ReleaseCuts, ResumeForBackup, StandIn};
 use node_cluster::Cluster;
 use node_cluster::access::Caller;
@@ -94,7 +94,7 @@ impl Backups {
 
     /// A peer has proved that it is a member, and members hold all metadata anyway.
     #[doc(hidden)]
-    pub async fn serve_peer(&self, id: u64, step: BackupStep) -> Result<Answered, RemoteError> {
+    pub async fn serve_peer(&self, id: u64, step: BackupStep) -> Result<PeerResponse, RemoteError> {
         let caller = Caller::owner();
         let refusal = |error: BackupError| match error {
             BackupError::TooSlow => RemoteError::failed("not all nodes paused for the backup in time"),
@@ -104,29 +104,29 @@ impl Backups {
         let answer = match step {
             BackupStep::Pause { limit_ms } => {
                 self.pause_within(&caller, id, Duration::from_millis(limit_ms)).await.map_err(refusal)?;
-                BackupAnswer::Done
+                BackupResponse::Done
             }
-            BackupStep::Resume => BackupAnswer::Cut(self.resume_quietly(id).await.map_err(refusal)?),
+            BackupStep::Resume => BackupResponse::Cut(self.resume_quietly(id).await.map_err(refusal)?),
             BackupStep::StandIn { group, wanted } => {
-                BackupAnswer::Indexes(self.stand_in(id, group, wanted).map_err(refusal)?)
+                BackupResponse::Indexes(self.stand_in(id, group, wanted).map_err(refusal)?)
             }
             BackupStep::Read { group, from } => {
                 return match self.read(&caller, id, group, from).await {
-                    Ok(frames) => Ok(Answered::Frames(Some(Frames(frames.into())))),
-                    Err(BackupError::Deleted) => Ok(Answered::Frames(None)),
+                    Ok(frames) => Ok(PeerResponse::Frames(Some(Frames(frames.into())))),
+                    Err(BackupError::Deleted) => Ok(PeerResponse::Frames(None)),
                     Err(error) => Err(refusal(error)),
                 };
             }
             BackupStep::Release(groups) => {
                 self.release(id, &groups);
-                BackupAnswer::Done
+                BackupResponse::Done
             }
             BackupStep::End => {
                 self.release_all(id);
-                BackupAnswer::Done
+                BackupResponse::Done
             }
         };
-        Ok(Answered::Backup(Report(answer)))
+        Ok(PeerResponse::Backup(Report(answer)))
     }
 }
 
@@ -142,7 +142,7 @@ impl PeerSession {
     async fn keep_alive(&self) {
         let nodes = self.begun.lock().clone();
         let request = ReleaseCuts { id: self.id, groups: Vec::new() };
-        join_all(nodes.into_iter().map(|node| self.cluster.ask(node, request.clone()))).await;
+        join_all(nodes.into_iter().map(|node| self.cluster.call_node(node, request.clone()))).await;
     }
 }
 
@@ -152,7 +152,7 @@ impl Session for PeerSession {
         let request = PauseForBackup { id: self.id, limit_ms: self.pause_limit.lock().as_millis() as u64 };
         let began = Instant::now();
         Box::pin(async move {
-            let paused = self.cluster.ask(node, request).await;
+            let paused = self.cluster.call_node(node, request).await;
             // The slowest node answers last, and so sets the limit of the next pause.
             *self.pause_limit.lock() = (began.elapsed() * PAUSE_GROWTH).clamp(PAUSE_LIMIT_MIN, PAUSE_MAX);
             paused.map_err(|error| failed_pause(node, error))
@@ -160,21 +160,25 @@ impl Session for PeerSession {
     }
 
     fn resume(&self, node: NodeId) -> NodeReply<'_, NodeCut> {
-        self.cluster.ask(node, ResumeForBackup { id: self.id }).map_err(move |error| failed_pause(node, error)).boxed()
+        self.cluster
+            .call_node(node, ResumeForBackup { id: self.id })
+            .map_err(move |error| failed_pause(node, error))
+            .boxed()
     }
 
     fn read(&self, node: NodeId, group: GroupId, from: u64) -> NodeReply<'_, Option<Bytes>> {
-        self.cluster.ask(node, ReadCut { id: self.id, group, from }).map_err(passing).boxed()
+        self.cluster.call_node(node, ReadCut { id: self.id, group, from }).map_err(passing).boxed()
     }
 
     fn stand_in(&self, node: NodeId, group: GroupId, wanted: Indexes) -> NodeReply<'_, Indexes> {
-        self.cluster.ask(node, StandIn { id: self.id, group, wanted }).map_err(passing).boxed()
+        self.cluster.call_node(node, StandIn { id: self.id, group, wanted }).map_err(passing).boxed()
     }
 
     fn release(&self, node: NodeId, groups: Vec<GroupId>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            for some in groups.chunks(GROUPS_PER_QUESTION) {
-                let _or_at_the_end = self.cluster.ask(node, ReleaseCuts { id: self.id, groups: some.to_vec() }).await;
+            for some in groups.chunks(GROUPS_PER_REQUEST) {
+                let _or_at_the_end =
+                    self.cluster.call_node(node, ReleaseCuts { id: self.id, groups: some.to_vec() }).await;
             }
         })
     }
@@ -199,7 +203,7 @@ impl Session for PeerSession {
 
     fn end(&self, node: NodeId) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let _or_after_a_timeout = self.cluster.ask(node, EndBackup { id: self.id }).await;
+            let _or_after_a_timeout = self.cluster.call_node(node, EndBackup { id: self.id }).await;
             self.begun.lock().remove(&node);
         })
     }
@@ -213,16 +217,16 @@ impl Drop for PeerSession {
             let cluster = self.cluster.clone();
             let request = EndBackup { id: self.id };
             runtime.spawn(self.cluster.tasks.finite("backup end", async move {
-                let _or_after_a_timeout = cluster.ask(node, request).await;
+                let _or_after_a_timeout = cluster.call_node(node, request).await;
             }));
         }
     }
 }
 
-fn failed_pause(node: NodeId, error: AskError) -> NodeError {
+fn failed_pause(node: NodeId, error: PeerCallError) -> NodeError {
     NodeError::Final(format!("cannot pause node {node} for the backup: {error}"))
 }
 
-fn passing(error: AskError) -> NodeError {
+fn passing(error: PeerCallError) -> NodeError {
     NodeError::Passing(error.to_string())
 }

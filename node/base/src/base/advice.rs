@@ -7,7 +7,7 @@ use model::{GroupId, NodeId};
 
 use super::Base;
 use crate::config::units::rounded_bytes;
-use crate::rpc::questions::DiskContents;
+use crate::rpc::peer_requests::DiskContents;
 
 /// The topics that an alarm names.
 const LARGEST: usize = 3;

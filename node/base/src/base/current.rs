@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_millis(50);
 impl Base {
     /// The image as of everything that the controller had committed when this was called, if its leader confirms that.
     pub async fn confirmed_image(&self) -> Option<Arc<Image>> {
-        let index = self.ask_leader(GroupId::CONTROLLER, LastIndex { group: GroupId::CONTROLLER }).await.ok()?;
+        let index = self.call_leader(GroupId::CONTROLLER, LastIndex { group: GroupId::CONTROLLER }).await.ok()?;
         let controller = self.router.controller()?;
         let mut applied = controller.applied();
         timeout(LastIndex::WITHIN, applied.wait_for(|applied| *applied >= index)).await.ok()?.ok()?;

@@ -134,7 +134,7 @@ impl Base {
                 continue;
             }
 
-            let reports = self.ask_each(TenantSizes {}).await;
+            let reports = self.call_each(TenantSizes {}).await;
             let current = merge(reports, |group| self.router.leader(group).node);
             let image = self.image();
             known.extend(&current);

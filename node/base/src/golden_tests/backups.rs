@@ -5,8 +5,8 @@ use raft::backup::{LogEnd, Progress};
 
 use super::transactions::pin;
 use super::{check, variants};
-use crate::rpc::backups::{BackupAnswer, BackupStep, GROUPS_PER_QUESTION, Indexes, NodeCut, ReplicaCut};
-use crate::rpc::questions::Question;
+use crate::rpc::backups::{BackupResponse, BackupStep, GROUPS_PER_REQUEST, Indexes, NodeCut, ReplicaCut};
+use crate::rpc::peer_requests::PeerRequest;
 
 const GROUP: GroupId = GroupId(1024);
 const INDEXES: Indexes = Indexes { first: 5, last: 300 };
@@ -42,16 +42,17 @@ fn answers() {
     };
 
     check("18/backup-answers", |golden| {
-        variants!(golden, BackupAnswer {
-            Done: BackupAnswer::Done;
-            Cut: BackupAnswer::Cut(cut);
-            Indexes: BackupAnswer::Indexes(INDEXES);
+        variants!(golden, BackupResponse as BackupAnswer {
+            Done: BackupResponse::Done;
+            Cut: BackupResponse::Cut(cut);
+            Indexes: BackupResponse::Indexes(INDEXES);
         });
     });
 }
 
 #[test]
 fn the_longest_release_fits_into_a_question() {
-    let question = Question::Backup(u64::MAX, Named(BackupStep::Release(vec![GroupId(u32::MAX); GROUPS_PER_QUESTION])));
-    assert_eq!(Question::decode(&question.encode()).unwrap(), question);
+    let request =
+        PeerRequest::Backup(u64::MAX, Named(BackupStep::Release(vec![GroupId(u32::MAX); GROUPS_PER_REQUEST])));
+    assert_eq!(PeerRequest::decode(&request.encode()).unwrap(), request);
 }

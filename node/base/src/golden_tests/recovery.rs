@@ -7,10 +7,9 @@ use model::{GroupId, NodeId, ReplicaId};
 
 use super::transactions::pin;
 use super::{check, variants};
-use crate::rpc::questions::Question;
+use crate::rpc::peer_requests::PeerRequest;
 use crate::rpc::recovery::{
-    ClampedOffset, REPLICAS_PER_QUESTION, RecoveryAnswer, RecoveryQuestion, RecoveryStep, ResolvedTransaction,
-    StepReport,
+    ClampedOffset, REPLICAS_PER_REQUEST, RecoveryCall, RecoveryResponse, RecoveryStep, ResolvedTransaction, StepReport,
 };
 
 const GROUP: GroupId = GroupId(1024);
@@ -32,14 +31,14 @@ pub(super) fn installation() -> Installation {
 }
 
 #[test]
-fn questions() {
+fn peer_requests() {
     check("20/recovery-questions", |golden| {
-        variants!(golden, RecoveryQuestion {
-            Survey: RecoveryQuestion::Survey;
-            Metadata: RecoveryQuestion::Metadata;
-            Installation: RecoveryQuestion::Installation { token: u64::MAX };
-            Ends: RecoveryQuestion::Ends;
-            Step: RecoveryQuestion::Step { token: u64::MAX, step: RecoveryStep::Freeze };
+        variants!(golden, RecoveryCall as RecoveryQuestion {
+            Survey: RecoveryCall::Survey;
+            Metadata: RecoveryCall::Metadata;
+            Installation: RecoveryCall::Installation { token: u64::MAX };
+            Ends: RecoveryCall::Ends;
+            Step: RecoveryCall::Step { token: u64::MAX, step: RecoveryStep::Freeze };
         });
         variants!(golden, RecoveryStep {
             Freeze: RecoveryStep::Freeze;
@@ -68,10 +67,10 @@ fn answers() {
     let step = StepReport { led: [GROUP].into(), is_incomplete: true, offsets: vec![offset], transactions };
 
     check("20/recovery-answers", |golden| {
-        variants!(golden, RecoveryAnswer {
-            Survey: RecoveryAnswer::Survey(survey);
-            Ends: RecoveryAnswer::Ends([(GROUP, 300)].into());
-            Step: RecoveryAnswer::Step(step);
+        variants!(golden, RecoveryResponse as RecoveryAnswer {
+            Survey: RecoveryResponse::Survey(survey);
+            Ends: RecoveryResponse::Ends([(GROUP, 300)].into());
+            Step: RecoveryResponse::Step(step);
         });
     });
 }
@@ -79,7 +78,7 @@ fn answers() {
 #[test]
 fn the_longest_list_of_replicas_fits_into_a_question() {
     let forced = ForcedReplica { group: GroupId(u32::MAX), replica: ReplicaId(u64::MAX), term: u64::MAX };
-    let step = RecoveryStep::Force(vec![forced; REPLICAS_PER_QUESTION]);
-    let question = Question::Recovery(Named(RecoveryQuestion::Step { token: u64::MAX, step }));
-    assert_eq!(Question::decode(&question.encode()).unwrap(), question);
+    let step = RecoveryStep::Force(vec![forced; REPLICAS_PER_REQUEST]);
+    let request = PeerRequest::Recovery(Named(RecoveryCall::Step { token: u64::MAX, step }));
+    assert_eq!(PeerRequest::decode(&request.encode()).unwrap(), request);
 }

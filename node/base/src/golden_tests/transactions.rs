@@ -11,10 +11,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Golden, check, variants};
-use crate::rpc::questions::Question;
+use crate::rpc::peer_requests::PeerRequest;
 use crate::rpc::transactions::{
-    AddressedMarker, Consent, ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionAnswer,
-    TransactionFilter, TransactionKey, TransactionPartition, TransactionQuestion, TransactionReport, Verification,
+    AddressedMarker, Consent, ITEMS_PER_REQUEST, PartitionTransactions, ShardTransactions, TransactionFilter,
+    TransactionKey, TransactionPartition, TransactionQuery, TransactionReport, TransactionResponse, Verification,
 };
 
 const KEY: TransactionKey = TransactionKey { shard: 3, producer_id: 7, number: 300 };
@@ -29,7 +29,7 @@ pub(super) fn pin<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned>(
 }
 
 #[test]
-fn questions() {
+fn peer_requests() {
     let producer = ProducerEpoch { id: 7, epoch: 2 };
     let to = TopicPartition { topic: TopicId([7; 16]), partition: PartitionIndex(1) };
     let participants = Participants { partitions: [to].into(), groups: ["readers".to_owned()].into() };
@@ -41,17 +41,17 @@ fn questions() {
         marker: marker(outcome),
         coordinator_epoch: 5,
     });
-    let list = |filter| TransactionQuestion::List { shard: 3, filter };
+    let list = |filter| TransactionQuery::List { shard: 3, filter };
 
     check("18/transaction-questions", |golden| {
-        variants!(golden, TransactionQuestion {
-            Verify: TransactionQuestion::Verify(verification);
-            WriteMarkers: TransactionQuestion::WriteMarkers(markers.into());
+        variants!(golden, TransactionQuery as TransactionQuestion {
+            Verify: TransactionQuery::Verify(verification);
+            WriteMarkers: TransactionQuery::WriteMarkers(markers.into());
             List: list(TransactionFilter::All), list(TransactionFilter::Unfinished),
                 list(TransactionFilter::Id("till".to_owned())), list(TransactionFilter::Keys([KEY].into()));
-            Abort: TransactionQuestion::Abort { id: "till".to_owned(), number: 300 };
-            Open: TransactionQuestion::Open(None), TransactionQuestion::Open(Some(GroupId(1024)));
-            Announce: TransactionQuestion::Announce(consent);
+            Abort: TransactionQuery::Abort { id: "till".to_owned(), number: 300 };
+            Open: TransactionQuery::Open(None), TransactionQuery::Open(Some(GroupId(1024)));
+            Announce: TransactionQuery::Announce(consent);
         });
     });
 }
@@ -82,13 +82,13 @@ fn answers() {
     };
 
     check("18/transaction-answers", |golden| {
-        variants!(golden, TransactionAnswer {
-            Verify: TransactionAnswer::Verify(Ok(300)), TransactionAnswer::Verify(Err(TransactionCode::ProducerFenced));
-            WriteMarkers: TransactionAnswer::WriteMarkers(vec![true, false]);
-            List: TransactionAnswer::List(ShardTransactions { rows: vec![(KEY, report)], is_cut: true });
-            Abort: TransactionAnswer::Abort(Ok(())), TransactionAnswer::Abort(Err(TransactionCode::InvalidTxnState));
-            Open: TransactionAnswer::Open(vec![open]);
-            Announce: TransactionAnswer::Announce;
+        variants!(golden, TransactionResponse as TransactionAnswer {
+            Verify: TransactionResponse::Verify(Ok(300)), TransactionResponse::Verify(Err(TransactionCode::ProducerFenced));
+            WriteMarkers: TransactionResponse::WriteMarkers(vec![true, false]);
+            List: TransactionResponse::List(ShardTransactions { rows: vec![(KEY, report)], is_cut: true });
+            Abort: TransactionResponse::Abort(Ok(())), TransactionResponse::Abort(Err(TransactionCode::InvalidTxnState));
+            Open: TransactionResponse::Open(vec![open]);
+            Announce: TransactionResponse::Announce;
         });
     });
 }
@@ -98,7 +98,7 @@ fn the_largest_questions_can_be_decoded() {
     let id = "\u{1}".repeat(GROUP_ID_BYTES_MAX);
     let producer = ProducerEpoch { id: i64::MAX, epoch: i16::MAX };
     let marker = Marker { producer, end: End { number: u64::MAX, outcome: Outcome::Commit, next_epoch: i16::MAX } };
-    let numbers = || (0..i32::MAX).rev().take(ITEMS_PER_QUESTION);
+    let numbers = || (0..i32::MAX).rev().take(ITEMS_PER_REQUEST);
     let topic_partitions =
         || numbers().map(|index| TopicPartition { topic: TopicId([255; 16]), partition: PartitionIndex(index) });
 
@@ -106,13 +106,13 @@ fn the_largest_questions_can_be_decoded() {
     let markers = topic_partitions().map(|to| AddressedMarker { to, marker, coordinator_epoch: i32::MAX });
     let keys = numbers().map(|shard| TransactionKey { shard, producer_id: i64::MAX, number: u64::MAX });
     let consent = Consent { id: id.clone(), producer, number: u64::MAX, participants: participants.clone() };
-    for question in [
-        TransactionQuestion::Announce(consent),
-        TransactionQuestion::Verify(Verification { id, producer, participants, adds: false }),
-        TransactionQuestion::WriteMarkers(markers.collect()),
-        TransactionQuestion::List { shard: 0, filter: TransactionFilter::Keys(keys.collect()) },
+    for request in [
+        TransactionQuery::Announce(consent),
+        TransactionQuery::Verify(Verification { id, producer, participants, adds: false }),
+        TransactionQuery::WriteMarkers(markers.collect()),
+        TransactionQuery::List { shard: 0, filter: TransactionFilter::Keys(keys.collect()) },
     ] {
-        let question = Question::Transactions(Named(question));
-        assert_eq!(Question::decode(&question.encode()).unwrap(), question);
+        let request = PeerRequest::Transactions(Named(request));
+        assert_eq!(PeerRequest::decode(&request.encode()).unwrap(), request);
     }
 }

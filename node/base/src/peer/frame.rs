@@ -50,7 +50,7 @@ pub enum Service {
     Heartbeat,
     /// Founding and joining.
     Bootstrap,
-    /// A `Question` from a member.
+    /// A `PeerRequest` from a member.
     Ask,
     /// Requests between a queue's gateways and its leader.
     Queue,

@@ -26,7 +26,7 @@ use crate::log_limit::LogLimit;
 use crate::metrics::{ListenerLabel, Metrics};
 use crate::platform::files::Files;
 use crate::platform::{Listener, Stop, Stream};
-use crate::rpc::questions::{Answered, Question};
+use crate::rpc::peer_requests::{PeerRequest, PeerResponse};
 use crate::rpc::subjects;
 
 /// Limits concurrent bootstrap connections. A refused node retries.
@@ -55,7 +55,11 @@ pub trait Services: Send + Sync + 'static {
     /// An encoded controller command for the leader, and its encoded outcome.
     fn control(&self, from: NodeId, command: Bytes) -> BoxFuture<'static, Result<Bytes, RemoteError>>;
     /// A question of a member, and its answer.
-    fn ask(&self, from: NodeId, question: Question) -> BoxFuture<'static, Result<Answered, RemoteError>>;
+    fn serve_request(
+        &self,
+        from: NodeId,
+        request: PeerRequest,
+    ) -> BoxFuture<'static, Result<PeerResponse, RemoteError>>;
     /// A request about the queue in `group`. Requests are carried out in the order of the calls.
     fn queue(
         &self,
@@ -227,7 +231,7 @@ impl Server {
                 Box::pin(async move { done.await.map(|answer| (answer, Vec::new())) })
             }
             (Service::Ask, Kind::Request) if member => {
-                let done = services.ask(from, Question::decode(&frame.head)?);
+                let done = services.serve_request(from, PeerRequest::decode(&frame.head)?);
                 Box::pin(async move { done.await.map(|answer| (answer.encode(), Vec::new())) })
             }
             (Service::Queue, Kind::Request) if member => {

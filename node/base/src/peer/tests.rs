@@ -16,7 +16,7 @@ use super::*;
 use crate::metrics::Metrics;
 use crate::platform::formats::Formats;
 use crate::platform::{Listener, Stopper, Stream};
-use crate::rpc::questions::Answered;
+use crate::rpc::peer_requests::PeerResponse;
 use crate::rpc::subjects::{Batch, Taken};
 
 const OTHER: NodeId = NodeId(2);
@@ -45,7 +45,7 @@ impl Services for Echo {
     fn control(&self, _: NodeId, _: Bytes) -> Reply<Bytes> {
         unreachable!()
     }
-    fn ask(&self, _: NodeId, _: Question) -> Reply<Answered> {
+    fn serve_request(&self, _: NodeId, _: PeerRequest) -> Reply<PeerResponse> {
         unreachable!()
     }
     fn subjects(&self, _: NodeId, _: Batch, _: &[u8]) -> Taken {

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 /// Each is answered with the receiver's [`ArchiverReport`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ArchiveQuestion {
+pub enum ArchiveRequest {
     State,
     /// Try the receiver's place. It must find the marker there, unless it `marks` the place itself.
     Probe {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
 /// So many ids fit into a question.
-pub const GROUPS_PER_QUESTION: usize = 4_096;
+pub const GROUPS_PER_REQUEST: usize = 4_096;
 
 /// The methods of the same names in the room `backup` say what each step does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub enum BackupStep {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BackupAnswer {
+pub enum BackupResponse {
     Done,
     Cut(NodeCut),
     Indexes(Indexes),

@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// This many replicas fit into a question.
-pub const REPLICAS_PER_QUESTION: usize = 200;
+pub const REPLICAS_PER_REQUEST: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RecoveryQuestion {
+pub enum RecoveryCall {
     /// The receiver's replicas, and the nodes that it hears.
     Survey,
-    /// The metadata at the end of the receiver's controller log; answered by `Answered::Frames`.
+    /// The metadata at the end of the receiver's controller log; answered by `PeerResponse::Frames`.
     Metadata,
-    /// The recovered metadata of a run that the receiver coordinates; answered by `Answered::Installation`. The
+    /// The recovered metadata of a run that the receiver coordinates; answered by `PeerResponse::Installation`. The
     /// survivors fetch the metadata, because it does not fit into a question.
     Installation { token: u64 },
     /// The recovered end offsets of the forced partitions that the receiver leads.
@@ -42,9 +42,9 @@ pub enum RecoveryStep {
     Finish,
 }
 
-/// The answer to the [`RecoveryQuestion`] of the same name.
+/// The answer to the [`RecoveryCall`] of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RecoveryAnswer {
+pub enum RecoveryResponse {
     Survey(NodeSurvey),
     Ends(BTreeMap<GroupId, i64>),
     Step(StepReport),

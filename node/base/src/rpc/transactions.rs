@@ -8,10 +8,10 @@ use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Partitions, markers or keys in one question. So many fit its 64 KiB beside the longest id.
-pub const ITEMS_PER_QUESTION: usize = 200;
+pub const ITEMS_PER_REQUEST: usize = 200;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TransactionQuestion {
+pub enum TransactionQuery {
     /// A participant asks the id's coordinator whether it may take a producer's write.
     Verify(Verification),
     /// Apply markers to partitions and shards that the receiver leads.
@@ -26,9 +26,9 @@ pub enum TransactionQuestion {
     Announce(Consent),
 }
 
-/// The answer to the [`TransactionQuestion`] of the same name.
+/// The answer to the [`TransactionQuery`] of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TransactionAnswer {
+pub enum TransactionResponse {
     /// The number of the open transaction.
     Verify(Result<u64, TransactionCode>),
     /// For each marker, whether it is applied or its topic is deleted.

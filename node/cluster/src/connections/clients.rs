@@ -15,14 +15,14 @@ impl ClusterAdmin {
     /// Closes the named AMQP connection on whichever node has it. Returns whether it existed.
     pub async fn close_connection(&self, name: &str, why: &str) -> bool {
         let request = requests::CloseConnection { name: name.to_owned(), why: why.to_owned() };
-        self.ask_all(request).await.contains(&true)
+        self.call_all(request).await.contains(&true)
     }
 
     /// Like [`Self::close_connection`], for a connection of any protocol.
     pub async fn close_client(&self, name: &str) -> bool {
         const WHY: &str = "closed by an operator";
         let request = requests::CloseClient { name: name.to_owned(), why: WHY.to_owned() };
-        self.ask_all(request).await.contains(&true)
+        self.call_all(request).await.contains(&true)
     }
 }
 
@@ -37,7 +37,7 @@ impl Connections {
     pub async fn gather_clients(&self, scope: ClientScope) -> Gathered<ClientReport> {
         let nodes: Vec<NodeId> =
             self.base.image().nodes.keys().copied().filter(|node| self.base.is_alive(*node)).collect();
-        let answers = join_all(nodes.iter().map(|node| self.base.ask(*node, requests::Clients {}))).await;
+        let answers = join_all(nodes.iter().map(|node| self.base.call_node(*node, requests::Clients {}))).await;
 
         let mut rows: Vec<ClientReport> = Vec::new();
         let mut answered = BTreeSet::new();
@@ -60,7 +60,7 @@ impl Connections {
 
     /// Like [`Self::list_amqp`], and names the nodes that do not answer.
     pub async fn gather_amqp(&self) -> Gathered<ConnectionReport> {
-        let by_node = self.base.ask_each(requests::Connections {}).await;
+        let by_node = self.base.call_each(requests::Connections {}).await;
         let lacks = self.missing_nodes_warning(|node| by_node.contains_key(&node));
 
         let mut rows: Vec<ConnectionReport> = by_node.into_values().flatten().collect();
@@ -74,7 +74,7 @@ impl Connections {
         if !is_alarm && !self.base.disk_quotas().is_any_reached() {
             return None;
         }
-        let names = self.base.ask_all(requests::Publishers {}).await.into_iter().flatten().collect();
+        let names = self.base.call_all(requests::Publishers {}).await.into_iter().flatten().collect();
         Some(BlockedConnections { names, is_alarm })
     }
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use model::balance::Piece;
 use model::planted::{self, Bug};
 use model::{GroupId, NodeId};
-use node_base::rpc::questions::Quorum;
+use node_base::rpc::peer_requests::Quorum;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long the replicas that remain after a stop may take to reach the commit index.
@@ -111,7 +111,7 @@ mod tests {
     use std::future::{pending, ready};
 
     use model::PartitionIndex;
-    use node_base::rpc::questions::Member;
+    use node_base::rpc::peer_requests::Member;
 
     use super::*;
 

@@ -148,7 +148,7 @@ impl Leaders {
         }
         let handing = async {
             // Wait for the node's image: a node that still believes it is drained would pass the leaderships on.
-            if !wanted.is_empty() && self.base.ask(node, AwaitImage { version: image.version }).await.is_ok() {
+            if !wanted.is_empty() && self.base.call_node(node, AwaitImage { version: image.version }).await.is_ok() {
                 self.hand_over(wanted).await;
             }
         };

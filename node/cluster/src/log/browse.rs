@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use model::GroupId;
 use model::controller::Topic;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::config::units::{SeekTo, Whence};
 use node_base::rpc::tools::{LabelledRecord, LogState, RecordFilter, Scan};
 use tokio::task::yield_now;
@@ -34,7 +34,7 @@ pub struct Browsed {
     /// The place after these records, unless nothing lies there.
     pub newer: Option<String>,
     /// Why the records of a partition are missing.
-    pub failure: Option<AskError>,
+    pub failure: Option<PeerCallError>,
 }
 
 /// All records of some offsets in one log, oldest first.
@@ -97,8 +97,8 @@ impl Log {
         towards: BrowseDirection,
         count: usize,
         until: Instant,
-    ) -> Result<Span, AskError> {
-        let state = state.ok_or(AskError::NoLeader)?;
+    ) -> Result<Span, PeerCallError> {
+        let state = state.ok_or(PeerCallError::NoLeader)?;
         let offset = offset.clamp(state.start, state.end);
         let mean_bytes = state.bytes / (state.end - state.start).max(1).unsigned_abs();
         let count = (SCAN_BYTES / mean_bytes.max(1) as usize).max(4).min(count);
@@ -131,7 +131,7 @@ impl Log {
         offsets: Range<i64>,
         count: usize,
         until: Instant,
-    ) -> Result<Span, AskError> {
+    ) -> Result<Span, PeerCallError> {
         let mut span = Span::empty(offsets.start);
         while span.records.len() < count && span.offsets.end < offsets.end && Instant::now() < until {
             let from = SeekTo::Offset(span.offsets.end);

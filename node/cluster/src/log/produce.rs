@@ -9,7 +9,7 @@ use model::stream::{IdRefusal, UnmetCondition};
 use model::{GroupId, PartitionIndex};
 use node_base::message::{BATCH_BYTES_MAX, unmarked};
 use node_base::rpc::requests::{Append, Request};
-use node_base::{AskError, Error, PartitionRef};
+use node_base::{Error, PartitionRef, PeerCallError};
 use wire::compression::Compression;
 use wire::kafka::batch::{Batch, BatchBuilder, BatchHeader};
 use wire::kafka::partitioner::partition_of_key;
@@ -154,8 +154,8 @@ impl AdmittedRecord {
     }
 
     /// Sends the record to its partition's leader, and returns its offset once a majority has it.
-    pub async fn send(self) -> Result<i64, AskError> {
-        self.log.ask_leader(self.group, Append { log: self.group, batch: self.batch.into() }).await
+    pub async fn send(self) -> Result<i64, PeerCallError> {
+        self.log.call_leader(self.group, Append { log: self.group, batch: self.batch.into() }).await
     }
 }
 

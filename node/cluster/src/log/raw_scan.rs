@@ -34,7 +34,7 @@ pub async fn read_raw(
     let group = topic.partitions[partition].group;
     let scan =
         Scan { log: group, from: SeekTo::Offset(offset), filter: RecordFilter::default(), count, in_detail: false };
-    Ok(log.ask_leader(group, requests::RawScan { scan }).await?)
+    Ok(log.call_leader(group, requests::RawScan { scan }).await?)
 }
 
 /// One step of a scan, in a log that this node leads.

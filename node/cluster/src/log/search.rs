@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::controller::Topic;
 use model::record::BatchKind;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::config::units::{SeekTo, Whence};
 use node_base::message::view;
 use node_base::peer::refusal::RemoteError;
@@ -47,7 +47,7 @@ pub enum SearchError {
     #[error("invalid resume token \"{0}\": pass the value from the previous response unchanged")]
     BadToken(String),
     #[error(transparent)]
-    Leader(#[from] AskError),
+    Leader(#[from] PeerCallError),
 }
 
 /// A search that goes through partitions in order.
@@ -117,7 +117,7 @@ impl Search {
     /// complete. Call [`Self::advance`] after examining the records.
     pub async fn candidates(&self, log: &Log) -> Result<Scanned<RawRecord>, SearchError> {
         let scan = self.next_scan(log, usize::MAX).await?;
-        Ok(log.ask_leader(scan.log, requests::RawScan { scan }).await?)
+        Ok(log.call_leader(scan.log, requests::RawScan { scan }).await?)
     }
 
     /// Continues at `scanned.next`, or in the next partition.
@@ -192,8 +192,8 @@ impl Log {
         }
     }
 
-    pub(super) async fn request_scan(&self, scan: Scan) -> Result<Scanned<LabelledRecord>, AskError> {
-        self.ask_leader(scan.log, requests::LabelledScan { scan }).await
+    pub(super) async fn request_scan(&self, scan: Scan) -> Result<Scanned<LabelledRecord>, PeerCallError> {
+        self.call_leader(scan.log, requests::LabelledScan { scan }).await
     }
 
     /// One step of a search, in a log that this node leads.

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use model::controller::Image;
 use model::coordinator::share::ShareState;
 use model::limits::GROUP_ID_BYTES_MAX;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::peer::Peers;
 use node_base::router::{LocalPartition, Router};
 use node_base::rpc::requests;
@@ -93,11 +93,11 @@ async fn ask_coordinator(
     peers: &Peers,
     image: &Image,
     group: &str,
-) -> Result<Option<ShareState>, AskError> {
+) -> Result<Option<ShareState>, PeerCallError> {
     let shard = image.shard_of(group).and_then(|(topic, index)| image.topic_by_id(topic)?.partition(index));
     // No group exists before the shards do, or with an id that is too long.
     let Some(shard) = shard.filter(|_| group.len() <= GROUP_ID_BYTES_MAX) else { return Ok(None) };
-    let coordinator = router.leader(shard.group).node.ok_or(AskError::NoLeader)?;
+    let coordinator = router.leader(shard.group).node.ok_or(PeerCallError::NoLeader)?;
     let known = peers.request(coordinator, requests::ShareGroup { group: group.to_owned(), change: None }).await?;
     Ok(known.ok().map(|known| known.state).filter(|state| !state.is_deleting))
 }

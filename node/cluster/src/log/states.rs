@@ -11,7 +11,7 @@ use node_base::peer::refusal::RemoteError;
 use node_base::router::LocalPartition;
 use node_base::rpc::requests::Logs;
 use node_base::rpc::tools::{LogState, ReplicaState};
-use node_base::{AskError, Error};
+use node_base::{Error, PeerCallError};
 
 use super::read::bounds;
 use super::{Isolation, Log};
@@ -21,8 +21,8 @@ const LOGS_MAX: usize = 2_000;
 
 impl Log {
     /// The state of one log, with the offset of `position`.
-    pub async fn state(&self, log: GroupId, position: Whence) -> Result<LogState, AskError> {
-        let leader = self.leader(log).node.ok_or(AskError::NoLeader)?;
+    pub async fn state(&self, log: GroupId, position: Whence) -> Result<LogState, PeerCallError> {
+        let leader = self.leader(log).node.ok_or(PeerCallError::NoLeader)?;
         let mut states = self.states_from(leader, vec![log], position).await?;
         Ok(states.pop().ok_or(RemoteError::NotLeader)?)
     }
@@ -52,11 +52,11 @@ impl Log {
         leader: NodeId,
         logs: Vec<GroupId>,
         position: Whence,
-    ) -> Result<Vec<LogState>, AskError> {
+    ) -> Result<Vec<LogState>, PeerCallError> {
         match position {
-            Whence::At(position) => self.ask(leader, Logs { logs, position }).await,
+            Whence::At(position) => self.call_node(leader, Logs { logs, position }).await,
             Whence::Last(count) => {
-                let mut states = self.ask(leader, Logs { logs, position: SeekTo::End }).await?;
+                let mut states = self.call_node(leader, Logs { logs, position: SeekTo::End }).await?;
                 for state in &mut states {
                     state.offset = (state.offset - i64::from(count)).max(state.start);
                 }

@@ -29,7 +29,7 @@ impl Log {
     ) -> Result<Vec<u8>, SearchError> {
         chosen_partitions(topic, Some(partition))?;
         let log = topic.partitions[partition].group;
-        let part = self.ask_leader(log, requests::Value { log, offset, from, count }).await?;
+        let part = self.call_leader(log, requests::Value { log, offset, from, count }).await?;
         part.ok_or(SearchError::NoRecord(offset))
     }
 

@@ -106,9 +106,11 @@ impl Nodes {
     pub async fn list_with_state(&self) -> Vec<NodeReport> {
         let asked = self.list().into_iter().map(async |mut node| {
             if node.alive {
-                let (state, disk) =
-                    join(self.base.ask(node.id, requests::State {}), self.base.ask(node.id, requests::DiskContents {}))
-                        .await;
+                let (state, disk) = join(
+                    self.base.call_node(node.id, requests::State {}),
+                    self.base.call_node(node.id, requests::DiskContents {}),
+                )
+                .await;
                 node.state = state.ok();
                 node.disk = disk.ok();
             }

@@ -99,7 +99,7 @@ impl Planner {
     /// Bytes of one replica of each group: of the largest, since the others catch up to it.
     async fn sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
-        for (group, bytes) in self.base.ask_all(Sizes {}).await.into_iter().flatten() {
+        for (group, bytes) in self.base.call_all(Sizes {}).await.into_iter().flatten() {
             let known = sizes.entry(group).or_insert(0);
             *known = bytes.max(*known);
         }

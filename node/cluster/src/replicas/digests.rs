@@ -113,7 +113,7 @@ impl Digests {
     /// Compares the replicas of the nodes that answer, and returns how many pairs could be compared.
     pub async fn compare_once(&self) -> usize {
         let mut groups = BTreeMap::<GroupId, Vec<ReplicaDigests>>::new();
-        for answer in self.base.ask_all(requests::Digests {}).await {
+        for answer in self.base.call_all(requests::Digests {}).await {
             for replica in answer.replicas {
                 groups.entry(replica.group).or_default().push(replica);
             }
@@ -138,7 +138,7 @@ impl Digests {
         }
 
         // The answers are of different moments. Only a leader that is confirmed after them must have all their entries.
-        let Ok(last) = self.base.ask(leader.node, requests::LastIndex { group: leader.group }).await else {
+        let Ok(last) = self.base.call_node(leader.node, requests::LastIndex { group: leader.group }).await else {
             return Vec::new();
         };
         let ahead = replicas.iter().filter(|replica| replica.applied > last);

@@ -116,7 +116,7 @@ impl Repairer {
             return Vec::new();
         }
 
-        let reports = self.cluster.ask_each(requests::Digests {}).await;
+        let reports = self.cluster.call_each(requests::Digests {}).await;
         partitions.retain(|partition| can_rebuild(partition, &self.other_live_nodes(partition), &reports));
         partitions.truncate(REPLICAS_PER_ROUND);
 
@@ -140,7 +140,7 @@ impl Repairer {
         let me = self.cluster.node_id();
         let mut goal = None;
         for _ in 0..CATCH_UP_CHECKS {
-            if let Ok(quorum) = self.cluster.ask_leader(group, requests::Quorum { group }).await {
+            if let Ok(quorum) = self.cluster.call_leader(group, requests::Quorum { group }).await {
                 goal = goal.or(Some(quorum.committed));
                 let caught_up = quorum.members.iter().filter(|member| member.votes && member.matched >= goal);
                 let nodes: Vec<NodeId> = caught_up.map(|member| member.node).filter(|node| *node != me).collect();

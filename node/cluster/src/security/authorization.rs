@@ -61,10 +61,10 @@ impl ClusterSecurity {
     /// What the door of a closed cluster answers, whether or not this one is closed.
     pub fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
         let image = self.base.image();
-        let question = CheckedResource(resource);
-        let mut rights = question.rights(operation, &image);
+        let request = CheckedResource(resource);
+        let mut rights = request.rights(operation, &image);
         let usual = rights.len();
-        rights.extend(question.strict_rights(operation, &image));
+        rights.extend(request.strict_rights(operation, &image));
         let rights: Vec<_> = rights.into_iter().map(|right| placed(right, &image)).collect();
 
         let judge = |right: &Right<'_>| self.access.judge(image.security(), asker, right);
@@ -86,7 +86,7 @@ impl ClusterSecurity {
 
     /// What closing would refuse, or refuses, on all nodes.
     pub async fn missing_rights(&self) -> Gathered<MissingRight> {
-        let reports = self.base.ask_each(requests::Security {}).await;
+        let reports = self.base.call_each(requests::Security {}).await;
         let forgetful = reports.iter().find(|(_, report)| report.has_forgotten_lacks).map(|(node, _)| {
             format!(
                 "the list of missing permissions on node {node} is full, and its oldest entries were dropped; \

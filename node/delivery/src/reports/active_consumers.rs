@@ -96,7 +96,7 @@ impl DeliveryReports {
     /// lists a log once for each such consumer. `of` restricts the result to one log.
     pub(crate) async fn other_consumers(&self, of: Option<GroupId>) -> Vec<GroupId> {
         let (mut logs, active) =
-            tokio::join!(self.stream_subscriptions(of), Box::pin(self.context.ask_all(ActiveConsumers { log: of })));
+            tokio::join!(self.stream_subscriptions(of), Box::pin(self.context.call_all(ActiveConsumers { log: of })));
         let active: BTreeSet<ActiveConsumer> = active.into_iter().flatten().collect();
         logs.extend(active.into_iter().map(|consumer| consumer.log));
         logs

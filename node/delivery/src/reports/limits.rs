@@ -38,7 +38,7 @@ struct Reached {
 impl DeliveryReports {
     /// Collects the limits that queues and cursors have reached from all nodes that respond.
     pub async fn reached_bounds(&self) -> Vec<ReachedBound> {
-        self.context.ask_all(ReachedBounds {}).await.into_iter().flatten().collect()
+        self.context.call_all(ReachedBounds {}).await.into_iter().flatten().collect()
     }
 
     /// Returns all reached limits of the logs that this node leads. Reads no records, so the `keys` of each report are
@@ -70,7 +70,7 @@ impl DeliveryReports {
     /// `None` if the leader knows no such key or does not respond.
     pub async fn hot_key(&self, queue: &Queue) -> Option<HotKey> {
         queue.spec.ordered_by()?;
-        self.context.ask_leader(queue.partition_group, requests::HotKey { queue: queue.partition_group }).await.ok()?
+        self.context.call_leader(queue.partition_group, requests::HotKey { queue: queue.partition_group }).await.ok()?
     }
 
     #[doc(hidden)]

@@ -16,7 +16,7 @@ use node_base::peer::refusal::RemoteError;
 use node_base::router::LocalPartition;
 use node_base::rpc::cursors::{CursorDeliveries, CursorFigures, CursorTotals, LedLog, LogCursor, LogLosses, Selection};
 use node_base::rpc::requests::NamedCursors;
-use node_base::{AskError, Gathered};
+use node_base::{Gathered, PeerCallError};
 use node_cluster::access::Caller;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -132,7 +132,7 @@ impl DeliveryReports {
         if image.require(Level::V4).is_err() {
             return LogReports::default();
         }
-        let responses = self.context.ask_all(NamedCursors { of: of.clone() }).await;
+        let responses = self.context.call_all(NamedCursors { of: of.clone() }).await;
         let responses: Vec<LedLog> = responses.into_iter().flatten().collect();
         let queue_lags = queue_lags(&responses);
         let usages = usages(&responses);
@@ -157,11 +157,11 @@ impl DeliveryReports {
     }
 
     /// Requests the report on one cursor from its log's leader. Returns `None` if the cursor does not exist.
-    pub(crate) async fn report(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorReport>, AskError> {
+    pub(crate) async fn report(&self, cursor: &NamedCursor) -> Result<Option<NamedCursorReport>, PeerCallError> {
         let log = cursor.stream.group();
         let topic = Some(cursor.stream.queue().topic);
         let of = Selection { topic, name: Some(cursor.name.clone()), ..Selection::default() };
-        let response = self.context.ask_leader(log, NamedCursors { of }).await?;
+        let response = self.context.call_leader(log, NamedCursors { of }).await?;
         let led = response.into_iter().find(|led| led.log == log).ok_or(RemoteError::NotLeader)?;
         Ok(reports(&self.context.image(), log, led.cursors, |_| true).pop())
     }

@@ -6,7 +6,7 @@ use model::GroupId;
 use model::controller::topology::Queue;
 use model::cursor::ackset::Reason;
 use node_base::rpc::channels::ConsumerKey;
-use node_base::rpc::questions::Channels;
+use node_base::rpc::peer_requests::Channels;
 use node_base::rpc::requests;
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ impl DeliveryReports {
     /// Returns the statistics of all queues as their leaders report them. Unlike `all_queue_stats`, this does not add
     /// the consumers of streams.
     pub async fn stats_of_leaders(&self) -> BTreeMap<GroupId, QueueStats> {
-        self.context.ask_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
+        self.context.call_all(requests::Queues { only: None }).await.into_iter().flatten().collect()
     }
 
     /// Returns the statistics of one queue, counted as in `all_queue_stats`, or `None` if its leader is unavailable.
@@ -41,14 +41,14 @@ impl DeliveryReports {
             return self.stats_with_all_consumers(queue).await;
         }
         let group = queue.partition_group;
-        Some(self.context.ask_leader(group, requests::Queues { only: Some(group) }).await.ok()?.pop()?.1)
+        Some(self.context.call_leader(group, requests::Queues { only: Some(group) }).await.ok()?.pop()?.1)
     }
 
     /// Returns a queue's statistics, counting every consumer that deleting the queue would affect. Returns `None` if
     /// the leader is unavailable.
     pub async fn stats_with_all_consumers(&self, queue: &Queue) -> Option<QueueStats> {
         let group = queue.partition_group;
-        let asked = self.context.ask_leader(group, requests::Queues { only: Some(group) });
+        let asked = self.context.call_leader(group, requests::Queues { only: Some(group) });
         let (led, others) = tokio::join!(asked, Box::pin(self.other_consumers(Some(group))));
         let (_, mut stats) = led.ok()?.pop()?;
         stats.counts.consumers += others.len() as u64;
@@ -87,7 +87,7 @@ impl DeliveryReports {
     /// that queue.
     pub async fn channels(&self, queue: Option<GroupId>) -> Channels {
         let mut all = Channels::default();
-        for of_node in self.context.ask_all(requests::Channels { queue }).await {
+        for of_node in self.context.call_all(requests::Channels { queue }).await {
             all.by_connection.extend(of_node.by_connection);
             all.single_active.extend(of_node.single_active);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::GroupId;
 use model::controller::topology::Queue;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::message::unpacker::Unpacker;
 use node_base::message::view;
 use node_base::peer::refusal::RemoteError;
@@ -35,7 +35,7 @@ pub struct QueueConsumer {
 impl DeliveryReports {
     /// Requests the state of a queue's cursor from the leader, with up to `count` unsettled messages starting at offset
     /// `from`. The records are omitted, so the caller needs no read permission.
-    pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<QueueCursorView, AskError> {
+    pub async fn cursor(&self, queue: &Arc<Queue>, from: i64, count: usize) -> Result<QueueCursorView, PeerCallError> {
         let mut cursor = self.cursor_with_records(&Permit::node(queue.clone()), from, count).await?;
         cursor.messages.iter_mut().for_each(|message| message.record = None);
         Ok(cursor)
@@ -46,9 +46,9 @@ impl DeliveryReports {
         queue: &Permit<Read, Arc<Queue>>,
         from: i64,
         count: usize,
-    ) -> Result<QueueCursorView, AskError> {
+    ) -> Result<QueueCursorView, PeerCallError> {
         let queue = queue.partition_group;
-        self.context.ask_leader(queue, Cursor { queue, from, count }).await
+        self.context.call_leader(queue, Cursor { queue, from, count }).await
     }
 
     /// Collects the queue's consumers from all nodes that respond.

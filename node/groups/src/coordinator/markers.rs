@@ -14,7 +14,7 @@ use model::{GroupId, NodeId};
 use node_base::Context;
 use node_base::forwarding::{leader_replaced, node_silent};
 use node_base::rpc::requests::{AnnounceConsent, WriteMarkers};
-use node_base::rpc::transactions::{AddressedMarker, Consent, ITEMS_PER_QUESTION};
+use node_base::rpc::transactions::{AddressedMarker, Consent, ITEMS_PER_REQUEST};
 use tokio::time::Instant;
 
 use super::Coordinator;
@@ -60,7 +60,7 @@ impl Coordinator {
         }
 
         for (node, markers) in by_node {
-            for some in markers.chunks(ITEMS_PER_QUESTION) {
+            for some in markers.chunks(ITEMS_PER_REQUEST) {
                 self.outbox.in_flight.push(Box::pin(send(self.context.clone(), node, some.to_vec())));
             }
         }

@@ -4,7 +4,7 @@ use model::controller::security::{Operation, Resource};
 use model::transaction::ProducerEpoch;
 use node_base::rpc::requests::AbortTransaction;
 use node_base::rpc::transactions::{TransactionFilter, TransactionKey, TransactionReport};
-use node_base::{AskError, PartitionRef};
+use node_base::{PartitionRef, PeerCallError};
 use node_cluster::access::{Alter, Caller, Forbidden};
 
 use super::old_rows::OpenRow;
@@ -27,7 +27,7 @@ pub enum NotAborted {
     #[error("this node is not the leader of the partition")]
     NotLeader,
     #[error("the transaction coordinator is unavailable: {0}")]
-    Coordinator(#[from] AskError),
+    Coordinator(#[from] PeerCallError),
 }
 
 impl Groups {
@@ -84,7 +84,7 @@ impl Groups {
 
     async fn abort_at_coordinator(&self, key: TransactionKey, id: &str) -> Result<(), NotAborted> {
         let shard = self.shard(id).ok_or(NotAborted::UnknownId)?;
-        let aborted = self.ask_leader(shard, AbortTransaction { id: id.to_owned(), number: key.number }).await?;
+        let aborted = self.call_leader(shard, AbortTransaction { id: id.to_owned(), number: key.number }).await?;
         aborted.map_err(|_ended_meanwhile| NotAborted::NotOpen)
     }
 }

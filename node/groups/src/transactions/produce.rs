@@ -11,7 +11,7 @@ use model::record::BatchFacts;
 use model::transaction::{Begin, End, Outcome, ProducerEpoch, digest};
 use node_base::router::AppendBudget;
 use node_base::router::budget::Admission;
-use node_base::rpc::transactions::{ITEMS_PER_QUESTION, Verification};
+use node_base::rpc::transactions::{ITEMS_PER_REQUEST, Verification};
 use node_base::{Error, PartitionRef};
 use node_cluster::access::{Permit, TransactionalId, Write};
 use node_cluster::log::{AppendRequest, AppendResult, Log, knows_producer};
@@ -234,16 +234,16 @@ impl Drop for TransactionalProduce {
         let adds = self.is_v2;
 
         tokio::spawn(self.groups.tasks.finite("transaction verification", async move {
-            let mut questions = Vec::new();
-            for some in partitions.chunks(ITEMS_PER_QUESTION) {
+            let mut peer_requests = Vec::new();
+            for some in partitions.chunks(ITEMS_PER_REQUEST) {
                 let participants = Participants {
                     partitions: some.iter().copied().map(topic_partition).collect(),
                     ..Participants::default()
                 };
                 let verification = Verification { id: id.clone(), producer, participants, adds };
-                questions.push(verify_batches(&groups, verification, writer, some));
+                peer_requests.push(verify_batches(&groups, verification, writer, some));
             }
-            join_all(questions).await;
+            join_all(peer_requests).await;
         }));
     }
 }

@@ -15,10 +15,10 @@ use model::{GroupId, PartitionIndex};
 use node_base::router::LocalPartition;
 use node_base::rpc::requests::{ListTransactions, OpenTransactions};
 use node_base::rpc::transactions::{
-    ITEMS_PER_QUESTION, PartitionTransactions, ShardTransactions, TransactionFilter, TransactionKey,
+    ITEMS_PER_REQUEST, PartitionTransactions, ShardTransactions, TransactionFilter, TransactionKey,
     TransactionPartition, TransactionReport,
 };
-use node_base::{AskError, Gathered};
+use node_base::{Gathered, PeerCallError};
 use node_cluster::access::{Caller, Describe, Permit, TransactionalId};
 
 use super::check_length;
@@ -82,7 +82,7 @@ impl Groups {
     }
 
     /// One id, from any node: its stuck predecessor, or else its latest transaction. `None`: there is no such id.
-    pub async fn transaction(&self, id: &str) -> Result<Option<TransactionReport>, AskError> {
+    pub async fn transaction(&self, id: &str) -> Result<Option<TransactionReport>, PeerCallError> {
         Ok(self.look_up_id(id).await?.into_iter().next().map(|(_, report)| report))
     }
 
@@ -122,13 +122,13 @@ impl Groups {
         }
         let request = OpenTransactions { only };
         if let Some(log) = only {
-            return match self.ask_leader(log, request).await {
+            return match self.call_leader(log, request).await {
                 Ok(rows) => Gathered { rows, lacks: None },
                 Err(error) => Gathered { rows: Vec::new(), lacks: lacks(&[error.to_string()]) },
             };
         }
 
-        let by_node = self.ask_each(request).await;
+        let by_node = self.call_each(request).await;
         let has_answered = |log| self.leader(log).node.is_some_and(|node| by_node.contains_key(&node));
         let image = self.image();
         let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
@@ -152,7 +152,7 @@ impl Groups {
     }
 
     /// The id's transactions, oldest first.
-    pub(super) async fn look_up_id(&self, id: &str) -> Result<Vec<(TransactionKey, TransactionReport)>, AskError> {
+    pub(super) async fn look_up_id(&self, id: &str) -> Result<Vec<(TransactionKey, TransactionReport)>, PeerCallError> {
         let Some((_, shard)) = self.image().shard_of(id).filter(|_| self.check_id(id).is_ok()) else {
             return Ok(Vec::new());
         };
@@ -166,14 +166,14 @@ impl Groups {
     ) -> BTreeMap<TransactionKey, Option<TransactionReport>> {
         let keys = Vec::from_iter(keys);
         let of_shards = keys.chunk_by(|one, other| one.shard == other.shard);
-        let asked = Vec::from_iter(of_shards.flat_map(|of_shard| of_shard.chunks(ITEMS_PER_QUESTION)));
-        let mut questions = Vec::new();
+        let asked = Vec::from_iter(of_shards.flat_map(|of_shard| of_shard.chunks(ITEMS_PER_REQUEST)));
+        let mut peer_requests = Vec::new();
         for some in &asked {
-            questions.push(self.list_shard(some[0].shard, TransactionFilter::Keys(some.iter().copied().collect())));
+            peer_requests.push(self.list_shard(some[0].shard, TransactionFilter::Keys(some.iter().copied().collect())));
         }
 
         let mut found = BTreeMap::new();
-        for (some, answer) in asked.iter().zip(join_all(questions).await) {
+        for (some, answer) in asked.iter().zip(join_all(peer_requests).await) {
             if let Ok(ShardTransactions { rows, is_cut: false }) = answer {
                 found.extend(some.iter().map(|key| (*key, None)));
                 found.extend(rows.into_iter().map(|(key, report)| (key, Some(report))));
@@ -186,9 +186,9 @@ impl Groups {
         &self,
         shard: i32,
         filter: TransactionFilter,
-    ) -> Result<ShardTransactions, AskError> {
-        let group = shard_group(&self.image(), shard).ok_or(AskError::NoLeader)?;
-        self.ask_leader(group, ListTransactions { shard, filter }).await
+    ) -> Result<ShardTransactions, PeerCallError> {
+        let group = shard_group(&self.image(), shard).ok_or(PeerCallError::NoLeader)?;
+        self.call_leader(group, ListTransactions { shard, filter }).await
     }
 
     pub(super) async fn list_here(

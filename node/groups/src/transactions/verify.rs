@@ -23,7 +23,7 @@ impl Groups {
         let number = tokio::select! {
             biased;
             Some(number) = consents::announced(self, &verification) => number,
-            answer = self.ask_leader(coordinator, request) => answer.map_err(|_| TransactionError::Unverified)??,
+            answer = self.call_leader(coordinator, request) => answer.map_err(|_| TransactionError::Unverified)??,
         };
         Ok(Begin { number, shard: shard.0, digest })
     }

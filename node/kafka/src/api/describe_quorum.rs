@@ -2,7 +2,7 @@
 //! node answers by asking the controller's leader.
 use model::controller::security::Resource;
 use model::{GroupId, NodeId};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_cluster::access::Describe;
 use node_cluster::{ListenerKind, Member, Quorum};
 use wire::kafka::messages::describe_quorum::request::TopicData as AskedTopic;
@@ -36,7 +36,7 @@ pub(crate) async fn answer(call: Call, request: DescribeQuorumRequest) -> Descri
     DescribeQuorumResponse { topics, nodes, ..Default::default() }
 }
 
-fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, AskError>) -> TopicData {
+fn describe_topic(call: &Call, asked: &AskedTopic, quorum: &Result<Quorum, PeerCallError>) -> TopicData {
     let partition = |index: i32| {
         let is_known = asked.topic_name.as_str() == METADATA && index == 0;
         let refuse = |code: ErrorCode, message: Option<&str>| PartitionData {

@@ -13,7 +13,7 @@ use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::topology::{LogKind, Queue};
 use model::partition::History;
 use model::{GroupId, TopicId};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::log_limit::LogLimit;
 use node_base::peer::refusal::RemoteError;
 use node_base::rpc::requests::{CommittedTopics, HistoryBytes, Trim};
@@ -59,7 +59,7 @@ pub enum NotTrimmed {
     #[error("cannot determine whether consumer groups read the queue's topic: try again, or force the trim")]
     GroupsUnknown,
     #[error(transparent)]
-    Leader(#[from] AskError),
+    Leader(#[from] PeerCallError),
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
 }
@@ -86,11 +86,11 @@ impl QueueHistory {
     }
 
     /// The bytes of a queue's history on each replica. A stream settles nothing, and so has none.
-    pub async fn bytes(&self, queue: &Queue) -> Result<u64, AskError> {
+    pub async fn bytes(&self, queue: &Queue) -> Result<u64, PeerCallError> {
         if queue.is_stream() {
             return Ok(0);
         }
-        self.cluster.ask_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
+        self.cluster.call_leader(queue.partition_group, HistoryBytes { queue: queue.partition_group }).await
     }
 
     #[doc(hidden)]
@@ -130,7 +130,9 @@ impl QueueHistory {
         }
 
         let history_bytes_before = self.bytes(queue).await?;
-        self.cluster.ask_leader(queue.partition_group, Trim { queue: queue.partition_group, before: i64::MAX }).await?;
+        self.cluster
+            .call_leader(queue.partition_group, Trim { queue: queue.partition_group, before: i64::MAX })
+            .await?;
         Ok(Trimmed { history_bytes_before, history_bytes_after: self.bytes(queue).await? })
     }
 
@@ -165,7 +167,7 @@ impl QueueHistory {
         let trim = async |(topic, before): (TopicId, i64)| {
             let Some(queue) = image.queue_of_topic(topic) else { return };
             let group = queue.partition_group;
-            let trimmed = self.cluster.ask_leader(group, Trim { queue: group, before }).await;
+            let trimmed = self.cluster.call_leader(group, Trim { queue: group, before }).await;
             if trimmed.is_ok() && logged.count(&queue.name).is_some() {
                 tracing::warn!(
                     vhost = queue.vhost,
@@ -201,7 +203,7 @@ impl QueueHistory {
     async fn committed_topics(&self, image: &Image) -> Option<BTreeSet<TopicId>> {
         let shards = image.topic(CONSUMER_OFFSETS).map_or(&[][..], |topic| &topic.partitions);
         let asked =
-            shards.iter().map(|shard| self.cluster.ask_leader(shard.group, CommittedTopics { shard: shard.group }));
+            shards.iter().map(|shard| self.cluster.call_leader(shard.group, CommittedTopics { shard: shard.group }));
         Some(try_join_all(asked).await.ok()?.into_iter().flatten().collect())
     }
 

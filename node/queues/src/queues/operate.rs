@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use model::controller::topology::Queue;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::config::units::{PastEnd, Whence};
 use node_base::rpc::queues::{Request, Response, SeekTo};
 use node_cluster::access::{Permit, Read};
@@ -30,7 +30,7 @@ pub enum NotSought {
     #[error(transparent)]
     PastEnd(#[from] PastEnd),
     #[error(transparent)]
-    Leader(#[from] AskError),
+    Leader(#[from] PeerCallError),
     #[error(transparent)]
     Queue(#[from] ConsumeError),
 }

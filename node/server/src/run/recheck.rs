@@ -56,7 +56,7 @@ pub(super) async fn run(
     let recheck = Recheck::new(directory.hello(Lane::Inquiry), starts, Registry::of(&image));
     let connector = Connector::new(platform.net.clone(), Arc::new(directory));
     let deciding = async {
-        let result = ask_all(&connector, &config.seeds, recheck).await;
+        let result = call_all(&connector, &config.seeds, recheck).await;
         if result.is_err() {
             sleep(EXIT_DELAY).await;
         }
@@ -73,7 +73,7 @@ pub(super) async fn run(
 }
 
 /// The seeds are asked too, because a node's registered address may be outdated.
-async fn ask_all(connector: &Connector, seeds: &[String], mut recheck: Recheck) -> Result<(), impl std::error::Error> {
+async fn call_all(connector: &Connector, seeds: &[String], mut recheck: Recheck) -> Result<(), impl std::error::Error> {
     let mut logged = Vec::new();
     loop {
         let missing = recheck.missing().into_iter().map(|member| &member.address);

@@ -71,9 +71,9 @@ impl Monitor {
         let (reached, long, reports, archive, duplicates) = tokio::join!(
             self.queues.delivery().reports().reached_bounds(),
             timeout(TRANSACTIONS_TIMEOUT, Box::pin(self.long_transactions())),
-            self.ask_each(Security {}),
+            self.call_each(Security {}),
             Box::pin(self.archiver.status()),
-            Box::pin(self.ask_all(Duplicates {}))
+            Box::pin(self.call_all(Duplicates {}))
         );
         let duplicates = duplicate_findings(duplicates.into_iter().flatten().collect());
         let issuers = issuer_findings(&reports);
@@ -86,7 +86,7 @@ impl Monitor {
     }
 
     async fn damage_of_all_nodes(&self) -> Vec<Finding> {
-        let reports = self.ask_each(Digests {}).await;
+        let reports = self.call_each(Digests {}).await;
         let image = self.image();
         reports.into_iter().flat_map(|(node, report)| damage_findings(&image, node, report.damaged)).collect()
     }
@@ -101,7 +101,7 @@ impl Monitor {
         let mut findings = Vec::new();
         for node in self.disk_alarms() {
             findings.push(async move {
-                let (sizes, disk) = tokio::join!(self.ask(node, Sizes {}), self.ask(node, DiskContents {}));
+                let (sizes, disk) = tokio::join!(self.call_node(node, Sizes {}), self.call_node(node, DiskContents {}));
                 Finding::DiskLow { node: node.0, advice: self.disk_advice(node, sizes.unwrap_or_default(), disk.ok()) }
             });
         }

@@ -153,7 +153,7 @@ impl Monitor {
     }
 
     pub async fn history(&self, subject: ChartTarget, span: Span) -> Series {
-        let shares = self.ask_all(requests::History { subject, span }).await;
+        let shares = self.call_all(requests::History { subject, span }).await;
         let lacks_node = shares.len() < self.image().nodes.len();
         let mut series = merge(shares, span);
         series.is_partial |= lacks_node;

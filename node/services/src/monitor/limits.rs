@@ -112,7 +112,7 @@ impl Monitor {
     /// The findings of all nodes that respond. Every node reports the metadata, so duplicates are dropped.
     pub(super) async fn limit_findings(&self) -> Vec<Finding> {
         let mut seen = BTreeSet::new();
-        let mut near: Vec<LimitUsage> = self.ask_all(NearLimits {}).await.into_iter().flatten().collect();
+        let mut near: Vec<LimitUsage> = self.call_all(NearLimits {}).await.into_iter().flatten().collect();
         near.retain(|usage| seen.insert((usage.limit.clone(), usage.scope.clone())));
         near.into_iter().map(|usage| Finding::LimitNear { usage }).collect()
     }

@@ -27,7 +27,7 @@ pub(super) async fn migration_findings(base: &Base) -> Vec<Finding> {
         return Vec::new();
     }
     let mut totals = MigrationTotals::new();
-    for (name, led) in base.ask_all(Migrations {}).await.into_iter().flatten() {
+    for (name, led) in base.call_all(Migrations {}).await.into_iter().flatten() {
         let total = totals.entry(name).or_default();
         total.partitions += led.partitions;
         total.held_bytes += led.held_bytes;

@@ -8,8 +8,8 @@ use model::controller::Image;
 use model::controller::internal::CONSUMER_OFFSETS;
 use model::controller::recovery::{ForcedReplica, Plan, Survey};
 use model::{GroupId, NodeId};
-use node_base::AskError;
-use node_base::rpc::recovery::{REPLICAS_PER_QUESTION, RecoveryStep, StepReport};
+use node_base::PeerCallError;
+use node_base::rpc::recovery::{REPLICAS_PER_REQUEST, RecoveryStep, StepReport};
 use node_base::rpc::requests::{RecoverySurvey, Request, StoredMetadata, TakeRecoveryStep};
 use node_cluster::access::{AccessError, Caller, Principal};
 use tokio::time::{Instant, sleep};
@@ -119,9 +119,9 @@ impl Run<'_> {
         Ok(Planned { image, survey, plan })
     }
 
-    async fn metadata_of(&self, node: NodeId) -> Result<Arc<Image>, AskError> {
+    async fn metadata_of(&self, node: NodeId) -> Result<Arc<Image>, PeerCallError> {
         let bytes = self.recovery.ask_survivor(node, StoredMetadata {}).await?;
-        raft::decode_metadata(&bytes).map_err(|_| AskError::Unexpected(node))
+        raft::decode_metadata(&bytes).map_err(|_| PeerCallError::Unexpected(node))
     }
 
     fn check_losses(&self, report: &RecoveryReport) -> Result<(), UnconfirmedLoss> {
@@ -191,7 +191,7 @@ impl Run<'_> {
         let mut result = Ok(());
         for (node, replicas) in by_node {
             let only_node = BTreeSet::from([node]);
-            for chunk in replicas.chunks(REPLICAS_PER_QUESTION) {
+            for chunk in replicas.chunks(REPLICAS_PER_REQUEST) {
                 match self.step(&only_node, RecoveryStep::Force(chunk.to_vec())).await {
                     Ok(done) => report.add(done),
                     Err(error) => result = result.and(Err(error)),
@@ -244,7 +244,7 @@ impl Run<'_> {
         &self,
         nodes: &BTreeSet<NodeId>,
         request: R,
-    ) -> BTreeMap<NodeId, Result<R::Response, AskError>> {
+    ) -> BTreeMap<NodeId, Result<R::Response, PeerCallError>> {
         let mut asking = Vec::new();
         for &node in nodes {
             asking.push(self.recovery.ask_survivor(node, request.clone()));

@@ -11,8 +11,8 @@ use model::{GroupId, NodeId};
 use node_base::peer::refusal::RemoteError;
 use node_base::router::Liveness;
 use node_base::rpc::backups::Frames;
-use node_base::rpc::questions::Answered;
-use node_base::rpc::recovery::{RecoveryAnswer, RecoveryQuestion, RecoveryStep, ResolvedTransaction, StepReport};
+use node_base::rpc::peer_requests::PeerResponse;
+use node_base::rpc::recovery::{RecoveryCall, RecoveryResponse, RecoveryStep, ResolvedTransaction, StepReport};
 use node_base::rpc::requests::RecoveredMetadata;
 use node_base::{Context, SuspensionGuard};
 use tokio::time::{Instant, sleep};
@@ -28,28 +28,28 @@ const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(30);
 const SUPERSEDED: &str = "another recovery has started";
 
-pub(super) async fn answer(recovery: &Recovery, question: RecoveryQuestion) -> Result<Answered, RemoteError> {
+pub(super) async fn answer(recovery: &Recovery, request: RecoveryCall) -> Result<PeerResponse, RemoteError> {
     let context = recovery.0.context.upgrade().ok_or_else(not_running)?;
-    let answer = match question {
-        RecoveryQuestion::Survey => RecoveryAnswer::Survey(survey(recovery, &context).await?),
-        RecoveryQuestion::Metadata => {
+    let answer = match request {
+        RecoveryCall::Survey => RecoveryResponse::Survey(survey(recovery, &context).await?),
+        RecoveryCall::Metadata => {
             let metadata = raft::stored_metadata(&recovery.log_reader).await.map_err(RemoteError::failed)?;
-            return Ok(Answered::Frames(Some(Frames(metadata))));
+            return Ok(PeerResponse::Frames(Some(Frames(metadata))));
         }
-        RecoveryQuestion::Installation { token } => {
+        RecoveryCall::Installation { token } => {
             let offer = recovery.0.offer.lock().clone().filter(|offer| offer.token == token);
             let offer = offer.ok_or_else(|| RemoteError::failed(SUPERSEDED))?;
-            return Ok(Answered::Installation(Named(offer.installation), Frames(offer.metadata)));
+            return Ok(PeerResponse::Installation(Named(offer.installation), Frames(offer.metadata)));
         }
-        RecoveryQuestion::Ends => {
+        RecoveryCall::Ends => {
             let record = context.groups.recovery_record().map_err(RemoteError::failed)?;
-            RecoveryAnswer::Ends(reconcile::recovered_ends(recovery, &record.forced).await)
+            RecoveryResponse::Ends(reconcile::recovered_ends(recovery, &record.forced).await)
         }
-        RecoveryQuestion::Step { token, step } => {
-            RecoveryAnswer::Step(Box::pin(take_step(recovery, &context, token, step)).await?)
+        RecoveryCall::Step { token, step } => {
+            RecoveryResponse::Step(Box::pin(take_step(recovery, &context, token, step)).await?)
         }
     };
-    Ok(Answered::Recovery(Report(answer)))
+    Ok(PeerResponse::Recovery(Report(answer)))
 }
 
 async fn survey(recovery: &Recovery, context: &Context) -> Result<NodeSurvey, RemoteError> {

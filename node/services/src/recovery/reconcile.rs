@@ -15,7 +15,7 @@ use model::cursor::{Batch, CursorCommand};
 use node_base::router::LocalPartition;
 use node_base::rpc::recovery::{ClampedOffset, ResolvedTransaction, StepReport};
 use node_base::rpc::requests::RecoveredEnds;
-use node_base::rpc::transactions::{TransactionAnswer, TransactionQuestion};
+use node_base::rpc::transactions::{TransactionQuery, TransactionResponse};
 use node_cluster::access::Permit;
 use node_groups::end_forgotten_transactions;
 use tokio::time::timeout;
@@ -42,9 +42,11 @@ pub(super) async fn before_forcing(recovery: &Recovery, forced: &Forced, report:
         report.is_incomplete |= !forget_sources(recovery, &local, forced).await;
         let affected = local.raft().coordinator(|shard| affected_transactions(shard, &recovery.image(), forced));
         for (id, number) in affected.unwrap_or_default() {
-            let abort = TransactionQuestion::Abort { id: id.clone(), number };
+            let abort = TransactionQuery::Abort { id: id.clone(), number };
             match timeout(QUORUM_TIMEOUT, Box::pin(recovery.0.groups.answer_transactions(abort))).await {
-                Ok(Ok(TransactionAnswer::Abort(Ok(())))) => report.transactions.push(ResolvedTransaction::aborted(id)),
+                Ok(Ok(TransactionResponse::Abort(Ok(())))) => {
+                    report.transactions.push(ResolvedTransaction::aborted(id))
+                }
                 Ok(Ok(_ended_meanwhile)) => {}
                 Ok(Err(_)) | Err(_) => report.is_incomplete = true,
             }
@@ -63,7 +65,7 @@ pub(super) async fn after_forcing(recovery: &Recovery, forced: &Forced, report: 
 
     // The ends are read after the offsets, so that a valid offset is never beyond them.
     if !commits.is_empty() {
-        let by_node = recovery.ask_all(RecoveredEnds {}).await;
+        let by_node = recovery.call_all(RecoveredEnds {}).await;
         let ends = BTreeMap::from_iter(by_node.into_iter().flatten());
         for commit in commits {
             clamp(recovery, commit, &ends, report).await;

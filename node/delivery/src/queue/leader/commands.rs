@@ -111,9 +111,9 @@ impl Leader {
     }
 
     /// Queues a request for the queue's length, to which a later turn responds.
-    fn ask(&mut self, question: LengthRequest) {
+    fn ask(&mut self, request: LengthRequest) {
         let end = self.log.cursor(|cursor| cursor.state().next).unwrap_or_default();
-        self.counting.requests.push((end, question));
+        self.counting.requests.push((end, request));
     }
 
     /// Applies a gateway's report of its consumers. The response lists the rejected consumers, or is `NotHere` if the

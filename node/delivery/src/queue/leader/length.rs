@@ -88,13 +88,13 @@ impl Leader {
     /// `is_offered` means that the consumers have taken all the messages that they can.
     pub(super) fn answer_length_requests(&mut self, now: Now, is_offered: bool) {
         let log = self.log.clone();
-        for (end, question) in std::mem::take(&mut self.counting.requests) {
+        for (end, request) in std::mem::take(&mut self.counting.requests) {
             let awaits_sizes = self.counting.sizes.as_ref().is_some_and(|sizes| sizes.is_about_to_reach(end));
             let is_measured = !awaits_sizes && !self.background.checked.is_about_to_reach(end);
             let may_count = is_measured
                 && !self.discovery.awaits_living(&self.log.context.router)
-                && (!matches!(question, LengthRequest::Renew(_)) || self.renew());
-            match question {
+                && (!matches!(request, LengthRequest::Renew(_)) || self.renew());
+            match request {
                 LengthRequest::Count(responder) | LengthRequest::Renew(responder) if may_count => {
                     let counts = log.stable_cursor(|cursor, last_stable| {
                         let ready = self.deliveries.ready_below(cursor, last_stable, now.wall);
@@ -107,7 +107,7 @@ impl Leader {
                     let length = log.cursor(|cursor| self.length(cursor, i64::MAX, now)).unwrap_or_default();
                     let _gone = responder.send(length);
                 }
-                question => self.counting.requests.push((end, question)),
+                request => self.counting.requests.push((end, request)),
             }
         }
     }

@@ -9,7 +9,7 @@ use model::level::Level;
 use model::planted::{self, Bug};
 use model::transaction::Outcome;
 use node_base::router::shard::TransactionRequest;
-use node_base::rpc::transactions::{Consent, ITEMS_PER_QUESTION};
+use node_base::rpc::transactions::{Consent, ITEMS_PER_REQUEST};
 use tokio::time::Instant;
 
 use super::Admitted;
@@ -74,7 +74,7 @@ pub(super) fn respond(coordinator: &mut Coordinator, mut admitted: Admitted, cha
 pub(super) fn announce(coordinator: &Coordinator, admitted: &mut Admitted) {
     let TransactionRequest { id, change, .. } = &admitted.request;
     let TransactionChange::Add { producer, participants } = change else { return };
-    if admitted.is_announced || participants.partitions.len() > ITEMS_PER_QUESTION {
+    if admitted.is_announced || participants.partitions.len() > ITEMS_PER_REQUEST {
         return;
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::controller::topology::Queue;
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::rpc::requests::DeadLetterRoutes;
 use node_base::rpc::tools::DeadLetterRoute;
 use node_cluster::access::Permit;
@@ -14,7 +14,11 @@ use crate::queues::{PEEK_MAX, PeekState, QueueInspection};
 impl QueueInspection {
     /// Counts the first ready messages, at most `count`, by the queue that they died in. `None` counts those that never
     /// died. A stream has nothing to redrive.
-    pub async fn origins(&self, queue: &Arc<Queue>, count: usize) -> Result<BTreeMap<Option<String>, u64>, AskError> {
+    pub async fn origins(
+        &self,
+        queue: &Arc<Queue>,
+        count: usize,
+    ) -> Result<BTreeMap<Option<String>, u64>, PeerCallError> {
         if queue.is_stream() {
             return Ok(BTreeMap::new());
         }
@@ -52,7 +56,7 @@ impl QueueInspection {
     }
 
     pub async fn dead_letter_routes(&self) -> Vec<DeadLetterRoute> {
-        self.cluster.ask_all(DeadLetterRoutes {}).await.concat()
+        self.cluster.call_all(DeadLetterRoutes {}).await.concat()
     }
 
     #[doc(hidden)]

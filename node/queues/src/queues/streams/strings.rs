@@ -7,7 +7,7 @@ use model::limits::STRINGS_BYTES_MAX;
 use model::named::Named;
 use model::stream::{Discard, StreamLimits};
 use model::{GroupId, TopicId};
-use node_base::AskError;
+use node_base::PeerCallError;
 use node_base::peer::refusal::RemoteError;
 use node_base::rpc::requests::Strings;
 use node_cluster::access::Caller;
@@ -59,9 +59,9 @@ impl StreamLogs {
     }
 
     /// `None` if no string was ever set.
-    pub async fn strings_state(&self) -> Result<Option<StringsState>, AskError> {
+    pub async fn strings_state(&self) -> Result<Option<StringsState>, PeerCallError> {
         let Some(log) = self.strings_log().map(|log| log.group()) else { return Ok(None) };
-        self.cluster.ask_leader(log, Strings { log }).await.map(Some)
+        self.cluster.call_leader(log, Strings { log }).await.map(Some)
     }
 
     #[doc(hidden)]

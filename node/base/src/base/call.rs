@@ -11,12 +11,12 @@ use super::forwarding::{node_silent, unless_replaced};
 use crate::peer::Peers;
 use crate::peer::link::Failure;
 use crate::peer::refusal::RemoteError;
-use crate::rpc::questions::{Answered, Question};
+use crate::rpc::peer_requests::{PeerRequest, PeerResponse};
 use crate::rpc::requests::{Effect, Request};
 
 /// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum PeerCallError {
     /// Nothing was sent.
     #[error("no leader is known at the moment")]
     NoLeader,
@@ -49,81 +49,81 @@ pub struct Gathered<T> {
 
 impl Base {
     /// Sends `request` to `node`, and waits for the response until the request's time limit.
-    pub async fn ask<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+    pub async fn call_node<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, PeerCallError> {
         self.peers.request(node, request).await
     }
 
     /// Sends `request` to the node that leads `group`, and stops waiting if another node takes over.
-    pub async fn ask_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, AskError> {
-        let leader = self.leader(group).node.ok_or(AskError::NoLeader)?;
-        let response = unless_replaced(&self.router, group, leader, Box::pin(self.ask(leader, request))).await;
+    pub async fn call_leader<R: Request>(&self, group: GroupId, request: R) -> Result<R::Response, PeerCallError> {
+        let leader = self.leader(group).node.ok_or(PeerCallError::NoLeader)?;
+        let response = unless_replaced(&self.router, group, leader, Box::pin(self.call_node(leader, request))).await;
         response.unwrap_or_else(|| Err(lost::<R>(leader)))
     }
 
     /// Sends `request` to every live node, including this one. Nodes that give no response are left out.
-    pub async fn ask_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
-        self.ask_each(request).await.into_values().collect()
+    pub async fn call_all<R: Request + Clone>(&self, request: R) -> Vec<R::Response> {
+        self.call_each(request).await.into_values().collect()
     }
 
-    /// Like [`Self::ask_all`], and says which node gave which response.
-    pub async fn ask_each<R: Request + Clone>(&self, request: R) -> BTreeMap<NodeId, R::Response> {
+    /// Like [`Self::call_all`], and says which node gave which response.
+    pub async fn call_each<R: Request + Clone>(&self, request: R) -> BTreeMap<NodeId, R::Response> {
         let nodes: Vec<NodeId> = self.image().nodes.keys().copied().filter(|node| self.is_alive(*node)).collect();
-        let results = join_all(nodes.iter().map(|node| self.ask_while_alive(*node, request.clone()))).await;
+        let results = join_all(nodes.iter().map(|node| self.call_while_alive(*node, request.clone()))).await;
 
         let mut responses = BTreeMap::new();
         for (node, result) in nodes.into_iter().zip(results) {
             match result {
                 Ok(response) => drop(responses.insert(node, response)),
                 // An upgrade in progress is no fault, and open consoles would repeat the line every few seconds.
-                Err(AskError::OlderBuild(_)) => {}
+                Err(PeerCallError::OlderBuild(_)) => {}
                 Err(error) => tracing::info!(%node, %error, ?request, "a request to another node failed"),
             }
         }
         responses
     }
 
-    async fn ask_while_alive<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
+    async fn call_while_alive<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, PeerCallError> {
         tokio::select! {
             biased;
-            response = self.ask(node, request) => response,
+            response = self.call_node(node, request) => response,
             () = node_silent(&self.router, node) => Err(lost::<R>(node)),
         }
     }
 }
 
 /// The error of a request that may have reached `node`, but has no response.
-fn lost<R: Request>(node: NodeId) -> AskError {
+fn lost<R: Request>(node: NodeId) -> PeerCallError {
     match R::EFFECT {
-        Effect::Reads => AskError::NoAnswer(node),
-        Effect::Changes => AskError::OutcomeUnknown(node),
+        Effect::Reads => PeerCallError::NoAnswer(node),
+        Effect::Changes => PeerCallError::OutcomeUnknown(node),
     }
 }
 
 impl Peers {
-    /// [`Base::ask`] for an actor, which has no `Base`.
-    pub async fn request<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, AskError> {
-        match timeout(R::WITHIN, self.send_question(node, request.question())).await {
-            Ok(Ok(answer)) => R::response(answer).ok_or(AskError::Unexpected(node)),
-            Ok(Err(AskError::NoAnswer(_))) | Err(_) => Err(lost::<R>(node)),
+    /// [`Base::call_node`] for an actor, which has no `Base`.
+    pub async fn request<R: Request>(&self, node: NodeId, request: R) -> Result<R::Response, PeerCallError> {
+        match timeout(R::WITHIN, self.send_peer_request(node, request.request())).await {
+            Ok(Ok(answer)) => R::response(answer).ok_or(PeerCallError::Unexpected(node)),
+            Ok(Err(PeerCallError::NoAnswer(_))) | Err(_) => Err(lost::<R>(node)),
             Ok(Err(error)) => Err(error),
         }
     }
 
-    async fn send_question(&self, node: NodeId, question: Question) -> Result<Answered, AskError> {
+    async fn send_peer_request(&self, node: NodeId, request: PeerRequest) -> Result<PeerResponse, PeerCallError> {
         if node == self.directory().node() {
-            let services = self.own_services().ok_or(AskError::Unreachable(node))?;
-            return Ok(services.ask(node, question).await?);
+            let services = self.own_services().ok_or(PeerCallError::Unreachable(node))?;
+            return Ok(services.serve_request(node, request).await?);
         }
 
-        let format = self.format(node).ok_or(AskError::Unreachable(node))?;
-        if format < question.since() {
-            return Err(AskError::OlderBuild(node));
+        let format = self.format(node).ok_or(PeerCallError::Unreachable(node))?;
+        if format < request.since() {
+            return Err(PeerCallError::OlderBuild(node));
         }
 
-        match self.ask(node, &question).await {
-            Ok(bytes) => Answered::decode(&bytes).map_err(|_| AskError::Unexpected(node)),
-            Err(Failure::Unreachable(_)) => Err(AskError::Unreachable(node)),
-            Err(Failure::Broken(_)) => Err(AskError::NoAnswer(node)),
+        match self.call_node(node, &request).await {
+            Ok(bytes) => PeerResponse::decode(&bytes).map_err(|_| PeerCallError::Unexpected(node)),
+            Err(Failure::Unreachable(_)) => Err(PeerCallError::Unreachable(node)),
+            Err(Failure::Broken(_)) => Err(PeerCallError::NoAnswer(node)),
             Err(Failure::Refused(refusal)) => Err(refusal.into()),
         }
     }

@@ -11,9 +11,9 @@ use raft::StateDigest;
 use super::queues::stats;
 use super::{check, pin, variants};
 use crate::rpc::archive::{
-    ArchiveQuestion, ArchiverReport, CopyProgress, FullBackup, GoodRound, RoundCount, StoredPoint,
+    ArchiveRequest, ArchiverReport, CopyProgress, FullBackup, GoodRound, RoundCount, StoredPoint,
 };
-use crate::rpc::backups::{BackupAnswer, BackupStep, Frames};
+use crate::rpc::backups::{BackupResponse, BackupStep, Frames};
 use crate::rpc::channels::{ChannelReport, ChannelState, ConsumerKey, ConsumerReport};
 use crate::rpc::clients::{ClientReport, ClientTraffic, ConnectionReport};
 use crate::rpc::cursors::{
@@ -23,65 +23,65 @@ use crate::rpc::cursors::{
 use crate::rpc::digests::{DamagedReplica, NodeDigests, ReplicaDigests};
 use crate::rpc::limits::LimitUsage;
 use crate::rpc::migrations::LedMirrors;
-use crate::rpc::questions::{
-    Answered, Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup,
-    PartitionLag, Question, Quorum, Rebalanced,
+use crate::rpc::peer_requests::{
+    Channels, ConsumerGroup, DiskContents, GroupMember, GroupState, Member, NodeState, OffsetLookup, PartitionLag,
+    PeerRequest, PeerResponse, Quorum, Rebalanced,
 };
-use crate::rpc::recovery::{RecoveryAnswer, RecoveryQuestion};
+use crate::rpc::recovery::{RecoveryCall, RecoveryResponse};
 use crate::rpc::security::{InsecureClient, IssuerReport, Lack, NodeSecurity};
 use crate::rpc::tools;
-use crate::rpc::transactions::{TransactionAnswer, TransactionQuestion};
+use crate::rpc::transactions::{TransactionQuery, TransactionResponse};
 
 const GROUP: GroupId = GroupId(1024);
 
 #[test]
-fn questions() {
+fn peer_requests() {
     check("14/questions", |golden| {
-        variants!(golden, Question {
-            HandOver: Question::HandOver { group: GROUP, to: NodeId(3) };
-            Quorum: Question::Quorum(GROUP);
-            Sizes: Question::Sizes;
-            Places: Question::Places(vec![(GROUP, -1), (GroupId(1025), i64::MAX)]);
-            ConsumerGroups: Question::ConsumerGroups;
-            Rebalance: Question::Rebalance { group: "readers".to_owned(), dry_run: true };
-            Queues: Question::Queues(None), Question::Queues(Some(GROUP));
-            Connections: Question::Connections;
-            CloseConnection: Question::CloseConnection { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
-            Image: Question::Image(300);
-            State: Question::State;
-            Channels: Question::Channels(Some(GROUP));
-            ConsumerGroup: Question::ConsumerGroup("readers".to_owned());
-            Tools: Question::Tools(tools::Request::DeadLetterRoutes);
-            Digests: Question::Digests;
-            LastIndex: Question::LastIndex(GROUP);
-            CommittedTopics: Question::CommittedTopics(GROUP);
-            HistoryBytes: Question::HistoryBytes(GROUP);
-            Trim: Question::Trim(GROUP, 300);
-            Publishers: Question::Publishers;
-            Security: Question::Security;
-            NamedCursors: Question::NamedCursors(Named(Selection::default())),
-                Question::NamedCursors(Named(selection())),
-                Question::NamedCursors(Named(Selection { shares_of: [GROUP].into(), ..Selection::default() }));
-            CursorMessages: Question::CursorMessages { log: GROUP, name: "billing".to_owned(), from: 300, count: 10 };
-            HotKey: Question::HotKey(GROUP);
-            ReachedBounds: Question::ReachedBounds;
-            ActiveConsumers: Question::ActiveConsumers(Some(GROUP));
-            Clients: Question::Clients;
-            CloseClient: Question::CloseClient { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
-            Strings: Question::Strings(GROUP);
-            Transactions: Question::Transactions(Named(TransactionQuestion::Open(None)));
-            ShareGroup: Question::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
-            Archiver: Question::Archiver(Named(ArchiveQuestion::State)),
-                Question::Archiver(Named(ArchiveQuestion::Probe { marks: true })),
-                Question::Archiver(Named(ArchiveQuestion::BeginRound)),
-                Question::Archiver(Named(ArchiveQuestion::BeginGeneration));
-            Backup: Question::Backup(1 << 40, Named(BackupStep::Resume));
-            DiskContents: Question::DiskContents;
-            TenantSizes: Question::TenantSizes;
-            NearLimits: Question::NearLimits;
-            Migrations: Question::Migrations;
-            Duplicates: Question::Duplicates;
-            Recovery: Question::Recovery(Named(RecoveryQuestion::Survey));
+        variants!(golden, PeerRequest as Question {
+            HandOver: PeerRequest::HandOver { group: GROUP, to: NodeId(3) };
+            Quorum: PeerRequest::Quorum(GROUP);
+            Sizes: PeerRequest::Sizes;
+            Places: PeerRequest::Places(vec![(GROUP, -1), (GroupId(1025), i64::MAX)]);
+            ConsumerGroups: PeerRequest::ConsumerGroups;
+            Rebalance: PeerRequest::Rebalance { group: "readers".to_owned(), dry_run: true };
+            Queues: PeerRequest::Queues(None), PeerRequest::Queues(Some(GROUP));
+            Connections: PeerRequest::Connections;
+            CloseConnection: PeerRequest::CloseConnection { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
+            Image: PeerRequest::Image(300);
+            State: PeerRequest::State;
+            Channels: PeerRequest::Channels(Some(GROUP));
+            ConsumerGroup: PeerRequest::ConsumerGroup("readers".to_owned());
+            Tools: PeerRequest::Tools(tools::Request::DeadLetterRoutes);
+            Digests: PeerRequest::Digests;
+            LastIndex: PeerRequest::LastIndex(GROUP);
+            CommittedTopics: PeerRequest::CommittedTopics(GROUP);
+            HistoryBytes: PeerRequest::HistoryBytes(GROUP);
+            Trim: PeerRequest::Trim(GROUP, 300);
+            Publishers: PeerRequest::Publishers;
+            Security: PeerRequest::Security;
+            NamedCursors: PeerRequest::NamedCursors(Named(Selection::default())),
+                PeerRequest::NamedCursors(Named(selection())),
+                PeerRequest::NamedCursors(Named(Selection { shares_of: [GROUP].into(), ..Selection::default() }));
+            CursorMessages: PeerRequest::CursorMessages { log: GROUP, name: "billing".to_owned(), from: 300, count: 10 };
+            HotKey: PeerRequest::HotKey(GROUP);
+            ReachedBounds: PeerRequest::ReachedBounds;
+            ActiveConsumers: PeerRequest::ActiveConsumers(Some(GROUP));
+            Clients: PeerRequest::Clients;
+            CloseClient: PeerRequest::CloseClient { name: "a:1 -> b:2".to_owned(), why: "bye".to_owned() };
+            Strings: PeerRequest::Strings(GROUP);
+            Transactions: PeerRequest::Transactions(Named(TransactionQuery::Open(None)));
+            ShareGroup: PeerRequest::ShareGroup("workers".to_owned(), Named(Some(ShareChange::Create)));
+            Archiver: PeerRequest::Archiver(Named(ArchiveRequest::State)),
+                PeerRequest::Archiver(Named(ArchiveRequest::Probe { marks: true })),
+                PeerRequest::Archiver(Named(ArchiveRequest::BeginRound)),
+                PeerRequest::Archiver(Named(ArchiveRequest::BeginGeneration));
+            Backup: PeerRequest::Backup(1 << 40, Named(BackupStep::Resume));
+            DiskContents: PeerRequest::DiskContents;
+            TenantSizes: PeerRequest::TenantSizes;
+            NearLimits: PeerRequest::NearLimits;
+            Migrations: PeerRequest::Migrations;
+            Duplicates: PeerRequest::Duplicates;
+            Recovery: PeerRequest::Recovery(Named(RecoveryCall::Survey));
         });
     });
 }
@@ -94,47 +94,47 @@ fn answers() {
         let rebalanced = Rebalanced { before: state_of(7), after: state_of(8) };
         let strings = StringsState { keys: 300, bytes: 1 << 20, percent: 7, is_restoring: true, version: 2 };
         let share = ShareSummary { state: ShareState { index: 300, ..ShareState::default() }, members: 2 };
-        variants!(golden, Answered {
-            HandedOver: Answered::HandedOver;
-            Quorum: Answered::Quorum(quorum());
-            Sizes: Answered::Sizes(vec![(GROUP, 1 << 40)]);
-            Places: Answered::Places(vec![None, Some(place), Some(OffsetLookup { timestamp_ms: None, ..place })]);
-            ConsumerGroups: Answered::ConsumerGroups(vec![consumer_group()]);
-            Rebalance: Answered::Rebalance(Ok(rebalanced)), Answered::Rebalance(Err(Code::GroupIdNotFound));
-            Queues: Answered::Queues(vec![(GROUP, stats())]);
-            Connections: Answered::Connections(vec![connection()]);
-            Closed: Answered::Closed(true);
-            Image: Answered::Image;
-            State: Answered::State(node_state());
-            Channels: Answered::Channels(channels());
-            Tools: Answered::Tools(tools::Response::Done);
-            Digests: Answered::Digests(Report(digests()));
-            LastIndex: Answered::LastIndex(300);
-            CommittedTopics: Answered::CommittedTopics(vec![model::TopicId([7; 16])]);
-            HistoryBytes: Answered::HistoryBytes(1 << 40);
-            Trimmed: Answered::Trimmed(300);
-            Publishers: Answered::Publishers(vec!["a:1 -> b:2".to_owned()]);
-            Security: Answered::Security(Report(security()));
-            NamedCursors: Answered::NamedCursors(Report(vec![led_log()])), Answered::NamedCursors(Report(vec![led_queue()])),
-                Answered::NamedCursors(Report(vec![led_stream()])), Answered::NamedCursors(Report(vec![led_share()]));
-            CursorMessages: Answered::CursorMessages(Report(None)), Answered::CursorMessages(Report(Some(messages())));
-            HotKey: Answered::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
-            ReachedBounds: Answered::ReachedBounds(Report(reached_bounds())),
-                Answered::ReachedBounds(Report(vec![taken_name()]));
-            ActiveConsumers: Answered::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
-            Clients: Answered::Clients(Report(vec![client(0)])), Answered::Clients(Report(vec![client(5)]));
-            Strings: Answered::Strings(Report(strings));
-            Transactions: Answered::Transactions(Report(TransactionAnswer::Abort(Ok(()))));
-            ShareGroup: Answered::ShareGroup(Report(Ok(share))), Answered::ShareGroup(Report(Err(Code::NonEmptyGroup)));
-            Archiver: Answered::Archiver(Report(archiver())), Answered::Archiver(Report(repairing_archiver()));
-            Backup: Answered::Backup(Report(BackupAnswer::Done));
-            Frames: Answered::Frames(Some(Frames("frames".into()))), Answered::Frames(None);
-            DiskContents: Answered::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
-            NearLimits: Answered::NearLimits(Report(vec![limit_usage()]));
-            Migrations: Answered::Migrations(Report([("old".to_owned(), led_mirrors())].into()));
-            Duplicates: Answered::Duplicates(Report([(NodeId(3), "n9:9740".to_owned())].into()));
-            Recovery: Answered::Recovery(Report(RecoveryAnswer::Ends([(GroupId(1024), 300)].into())));
-            Installation: Answered::Installation(Named(super::recovery::installation()), Frames("metadata".into()));
+        variants!(golden, PeerResponse as Answered {
+            HandedOver: PeerResponse::HandedOver;
+            Quorum: PeerResponse::Quorum(quorum());
+            Sizes: PeerResponse::Sizes(vec![(GROUP, 1 << 40)]);
+            Places: PeerResponse::Places(vec![None, Some(place), Some(OffsetLookup { timestamp_ms: None, ..place })]);
+            ConsumerGroups: PeerResponse::ConsumerGroups(vec![consumer_group()]);
+            Rebalance: PeerResponse::Rebalance(Ok(rebalanced)), PeerResponse::Rebalance(Err(Code::GroupIdNotFound));
+            Queues: PeerResponse::Queues(vec![(GROUP, stats())]);
+            Connections: PeerResponse::Connections(vec![connection()]);
+            Closed: PeerResponse::Closed(true);
+            Image: PeerResponse::Image;
+            State: PeerResponse::State(node_state());
+            Channels: PeerResponse::Channels(channels());
+            Tools: PeerResponse::Tools(tools::Response::Done);
+            Digests: PeerResponse::Digests(Report(digests()));
+            LastIndex: PeerResponse::LastIndex(300);
+            CommittedTopics: PeerResponse::CommittedTopics(vec![model::TopicId([7; 16])]);
+            HistoryBytes: PeerResponse::HistoryBytes(1 << 40);
+            Trimmed: PeerResponse::Trimmed(300);
+            Publishers: PeerResponse::Publishers(vec!["a:1 -> b:2".to_owned()]);
+            Security: PeerResponse::Security(Report(security()));
+            NamedCursors: PeerResponse::NamedCursors(Report(vec![led_log()])), PeerResponse::NamedCursors(Report(vec![led_queue()])),
+                PeerResponse::NamedCursors(Report(vec![led_stream()])), PeerResponse::NamedCursors(Report(vec![led_share()]));
+            CursorMessages: PeerResponse::CursorMessages(Report(None)), PeerResponse::CursorMessages(Report(Some(messages())));
+            HotKey: PeerResponse::HotKey(Report(Some(tools::HotKey { key: "k".to_owned(), messages: 300 })));
+            ReachedBounds: PeerResponse::ReachedBounds(Report(reached_bounds())),
+                PeerResponse::ReachedBounds(Report(vec![taken_name()]));
+            ActiveConsumers: PeerResponse::ActiveConsumers(vec![ActiveConsumer { log: GROUP, id: 300 }]);
+            Clients: PeerResponse::Clients(Report(vec![client(0)])), PeerResponse::Clients(Report(vec![client(5)]));
+            Strings: PeerResponse::Strings(Report(strings));
+            Transactions: PeerResponse::Transactions(Report(TransactionResponse::Abort(Ok(()))));
+            ShareGroup: PeerResponse::ShareGroup(Report(Ok(share))), PeerResponse::ShareGroup(Report(Err(Code::NonEmptyGroup)));
+            Archiver: PeerResponse::Archiver(Report(archiver())), PeerResponse::Archiver(Report(repairing_archiver()));
+            Backup: PeerResponse::Backup(Report(BackupResponse::Done));
+            Frames: PeerResponse::Frames(Some(Frames("frames".into()))), PeerResponse::Frames(None);
+            DiskContents: PeerResponse::DiskContents(Report(DiskContents { live_bytes: 1 << 40, reclaimable_bytes: 300 }));
+            NearLimits: PeerResponse::NearLimits(Report(vec![limit_usage()]));
+            Migrations: PeerResponse::Migrations(Report([("old".to_owned(), led_mirrors())].into()));
+            Duplicates: PeerResponse::Duplicates(Report([(NodeId(3), "n9:9740".to_owned())].into()));
+            Recovery: PeerResponse::Recovery(Report(RecoveryResponse::Ends([(GroupId(1024), 300)].into())));
+            Installation: PeerResponse::Installation(Named(super::recovery::installation()), Frames("metadata".into()));
         });
     });
 }

@@ -1,5 +1,6 @@
-//! The general requests (`Question`) and responses (`Answered`) that nodes exchange outside of Raft, mostly about the
-//! Raft groups that they run. Both are encoded by `storage::codec`. `requests.rs` pairs each request with its response.
+//! The general requests (`PeerRequest`) and responses (`PeerResponse`) that nodes exchange outside of Raft, mostly
+//! about the Raft groups that they run. Both are encoded by `storage::codec`. `requests.rs` pairs each request with its
+//! response.
 use std::collections::BTreeMap;
 use std::io;
 
@@ -12,8 +13,8 @@ use model::{GroupId, NodeId, TopicId};
 use serde::{Deserialize, Serialize};
 use storage::engine::DiskUsage;
 
-use super::archive::{ArchiveQuestion, ArchiverReport};
-use super::backups::{BackupAnswer, BackupStep, Frames};
+use super::archive::{ArchiveRequest, ArchiverReport};
+use super::backups::{BackupResponse, BackupStep, Frames};
 use super::channels::{ChannelReport, ConsumerKey};
 use super::clients::{ClientReport, ConnectionReport};
 use super::cursors::{ActiveConsumer, CursorMessage, LedLog, ReachedBound, Selection, StringsState};
@@ -21,19 +22,19 @@ use super::digests::NodeDigests;
 use super::limits::LimitUsage;
 use super::migrations::MigrationTotals;
 use super::queues::QueueStats;
-use super::recovery::{RecoveryAnswer, RecoveryQuestion};
+use super::recovery::{RecoveryCall, RecoveryResponse};
 use super::security::NodeSecurity;
 use super::tools;
-use super::transactions::{TransactionAnswer, TransactionQuestion};
+use super::transactions::{TransactionQuery, TransactionResponse};
 use crate::platform::formats::{BASELINE, NAMED, NODE_STATE, V18, V19, V20};
 
-const QUESTION_BYTES_MAX: usize = 64 << 10;
+const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// As much as a frame carries: the consumer groups of one node may have a million offsets.
 const ANSWER_BYTES_MAX: usize = storage::codec::LIMIT_MAX;
 
 /// Asked of a node that leads a group, or holds one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Question {
+pub enum PeerRequest {
     /// Hand the leadership of `group` to the voter on `to`, and answer when another replica leads.
     HandOver {
         /// A group that the receiver leads.
@@ -113,10 +114,10 @@ pub enum Question {
     },
     /// The state of the log of Redis' strings, which the receiver leads in this group.
     Strings(GroupId),
-    Transactions(Named<TransactionQuestion>),
+    Transactions(Named<TransactionQuery>),
     /// A share group that the receiver coordinates, after the change if there is one.
     ShareGroup(String, Named<Option<ShareChange>>),
-    Archiver(Named<ArchiveQuestion>),
+    Archiver(Named<ArchiveRequest>),
     /// A step of the backup with this id. `Frames` answers a read.
     Backup(u64, Named<BackupStep>),
     /// The live and the reclaimable bytes of the receiver's store.
@@ -129,12 +130,12 @@ pub enum Question {
     Migrations,
     /// The members for which the receiver has recently rejected a second process.
     Duplicates,
-    Recovery(Named<RecoveryQuestion>),
+    Recovery(Named<RecoveryCall>),
 }
 
-/// The answer to the [`Question`] of the same name.
+/// The answer to the [`PeerRequest`] of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Answered {
+pub enum PeerResponse {
     /// Another replica leads.
     HandedOver,
     /// As the leader sees it.
@@ -174,11 +175,11 @@ pub enum Answered {
     ActiveConsumers(Vec<ActiveConsumer>),
     Clients(Report<Vec<ClientReport>>),
     Strings(Report<StringsState>),
-    Transactions(Report<TransactionAnswer>),
+    Transactions(Report<TransactionResponse>),
     /// The group, or its refusal.
     ShareGroup(Report<Result<ShareSummary, Code>>),
     Archiver(Report<ArchiverReport>),
-    Backup(Report<BackupAnswer>),
+    Backup(Report<BackupResponse>),
     /// `None` if the group's topic was deleted.
     Frames(Option<Frames>),
     DiskContents(Report<DiskContents>),
@@ -186,7 +187,7 @@ pub enum Answered {
     Migrations(Report<MigrationTotals>),
     /// The peer address of each second process.
     Duplicates(Report<BTreeMap<NodeId, String>>),
-    Recovery(Report<RecoveryAnswer>),
+    Recovery(Report<RecoveryResponse>),
     /// The recovered metadata, as the bytes of the controller's snapshot.
     Installation(Named<Installation>, Frames),
 }
@@ -369,7 +370,7 @@ pub struct Member {
     pub is_caught_up: bool,
 }
 
-impl Question {
+impl PeerRequest {
     /// The first peer format that has this question. An older node would end the connection on it.
     pub fn since(&self) -> u16 {
         match self {
@@ -390,18 +391,18 @@ impl Question {
             Self::ReachedBounds | Self::ActiveConsumers(_) => V18,
             Self::Clients | Self::CloseClient { .. } => V18,
             Self::Strings(_) => V18,
-            Self::Transactions(Named(question)) => match question {
-                TransactionQuestion::Verify(_)
-                | TransactionQuestion::WriteMarkers(_)
-                | TransactionQuestion::List { .. }
-                | TransactionQuestion::Abort { .. }
-                | TransactionQuestion::Open(_) => V18,
-                TransactionQuestion::Announce(_) => V19,
+            Self::Transactions(Named(peer_request)) => match peer_request {
+                TransactionQuery::Verify(_)
+                | TransactionQuery::WriteMarkers(_)
+                | TransactionQuery::List { .. }
+                | TransactionQuery::Abort { .. }
+                | TransactionQuery::Open(_) => V18,
+                TransactionQuery::Announce(_) => V19,
             },
             Self::ShareGroup(..) => V18,
-            Self::Archiver(Named(question)) => match question {
-                ArchiveQuestion::State | ArchiveQuestion::Probe { .. } | ArchiveQuestion::BeginRound => V18,
-                ArchiveQuestion::BeginGeneration => V19,
+            Self::Archiver(Named(peer_request)) => match peer_request {
+                ArchiveRequest::State | ArchiveRequest::Probe { .. } | ArchiveRequest::BeginRound => V18,
+                ArchiveRequest::BeginGeneration => V19,
             },
             Self::Backup(..) => V18,
             Self::DiskContents | Self::TenantSizes | Self::NearLimits | Self::Migrations => V19,
@@ -427,7 +428,7 @@ impl Question {
     pub fn has_large_answer(&self) -> bool {
         match self {
             Self::Backup(_, Named(step)) => matches!(step, BackupStep::Read { .. }),
-            Self::Recovery(Named(asked)) => !matches!(asked, RecoveryQuestion::Ends | RecoveryQuestion::Step { .. }),
+            Self::Recovery(Named(asked)) => !matches!(asked, RecoveryCall::Ends | RecoveryCall::Step { .. }),
             _ => false,
         }
     }
@@ -439,11 +440,11 @@ impl Question {
     /// # Errors
     /// `InvalidData`.
     pub fn decode(bytes: &[u8]) -> io::Result<Self> {
-        super::decode(bytes, QUESTION_BYTES_MAX)
+        super::decode(bytes, REQUEST_BYTES_MAX)
     }
 }
 
-impl Answered {
+impl PeerResponse {
     pub fn encode(&self) -> Bytes {
         storage::codec::encode(self)
     }
